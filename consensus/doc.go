@@ -19,7 +19,7 @@
 //	   under the same id.
 //	I5 A Watcher's events are numbered without a gap, or report that there is one.
 //	I6 Replicas that have applied the entry with the same index have the same digest of
-//	   their history there, also after a snapshot (Moment). If they differ, a host was set
+//	   their history there, also after a snapshot (Fingerprint). If they differ, a host was set
 //	   back to an older copy of its disk.
 //
 // The library has some properties that its users must know:

@@ -34,11 +34,11 @@ import (
 //	 4  1  version, 1
 //	 5  3  0
 //	 8  8  group
-//	16  8  number of moments, at most MaxMoments
+//	16  8  number of fingerprints, at most MaxFingerprints
 //	24  8  length of the state, at most MaxStateBytes
-//	32  4  checksum of the moments and the state
+//	32  4  checksum of the fingerprints and the state
 //	36  4  checksum of the header up to here
-//	40     the moments, 16 bytes each: 8 of index, rising, and 8 of digest; the last one is
+//	40     the fingerprints, 16 bytes each: 8 of index, rising, and 8 of digest; the last one is
 //	       the state's
 //	       the state (package meta)
 //
@@ -54,7 +54,7 @@ const (
 	wireVersion              = 1
 	entryHeaderBytes         = 44
 	groupSnapshotHeaderBytes = 40
-	maxGroupSnapshotBytes    = groupSnapshotHeaderBytes + MaxMoments*momentBytes + MaxStateBytes
+	maxGroupSnapshotBytes    = groupSnapshotHeaderBytes + MaxFingerprints*fingerprintBytes + MaxStateBytes
 	memberBytes              = 44
 
 	// MaxEntryCommands is the maximum of commands in an entry.
@@ -158,21 +158,21 @@ func parseEntry(b []byte, cluster scstore.ClusterID) (entry, error) {
 	return e, nil
 }
 
-// groupSnapshot encodes a group's state after the last of these moments. Equal histories
+// groupSnapshot encodes a group's state after the last of these fingerprints. Equal histories
 // have equal encodings.
-func groupSnapshot(cluster scstore.ClusterID, group scstore.GroupID, moments []Moment, s *meta.State) []byte {
-	b := make([]byte, groupSnapshotHeaderBytes, groupSnapshotHeaderBytes+len(moments)*momentBytes)
-	for _, m := range moments {
+func groupSnapshot(cluster scstore.ClusterID, group scstore.GroupID, fingerprints []Fingerprint, s *meta.State) []byte {
+	b := make([]byte, groupSnapshotHeaderBytes, groupSnapshotHeaderBytes+len(fingerprints)*fingerprintBytes)
+	for _, m := range fingerprints {
 		b = binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, m.Index), m.Digest)
 	}
 	b = s.AppendTo(b)
 	header, body := b[:groupSnapshotHeaderBytes], b[groupSnapshotHeaderBytes:]
-	length := len(body) - len(moments)*momentBytes
-	invariant.Check(length <= MaxStateBytes && len(moments) <= MaxMoments, "state of %d bytes, %d moments", length, len(moments))
+	length := len(body) - len(fingerprints)*fingerprintBytes
+	invariant.Check(length <= MaxStateBytes && len(fingerprints) <= MaxFingerprints, "state of %d bytes, %d fingerprints", length, len(fingerprints))
 	copy(header, groupSnapshotMagic[:])
 	header[4] = wireVersion
 	binary.BigEndian.PutUint64(header[8:], uint64(group))
-	binary.BigEndian.PutUint64(header[16:], uint64(len(moments)))
+	binary.BigEndian.PutUint64(header[16:], uint64(len(fingerprints)))
 	binary.BigEndian.PutUint64(header[24:], uint64(length))
 	binary.BigEndian.PutUint32(header[32:], checksum(cluster, body))
 	binary.BigEndian.PutUint32(header[36:], checksum(cluster, header[:36]))
@@ -180,8 +180,8 @@ func groupSnapshot(cluster scstore.ClusterID, group scstore.GroupID, moments []M
 }
 
 // parseGroupSnapshot parses a whole snapshot. Errors: ErrVersion, ErrCorrupt.
-func parseGroupSnapshot(b []byte, cluster scstore.ClusterID) (scstore.GroupID, []Moment, *meta.State, error) {
-	fail := func(text string, err error) (scstore.GroupID, []Moment, *meta.State, error) {
+func parseGroupSnapshot(b []byte, cluster scstore.ClusterID) (scstore.GroupID, []Fingerprint, *meta.State, error) {
+	fail := func(text string, err error) (scstore.GroupID, []Fingerprint, *meta.State, error) {
 		return 0, nil, nil, fmt.Errorf("parse group snapshot: %s: %w", text, err)
 	}
 	if len(b) < groupSnapshotHeaderBytes || [4]byte(b) != groupSnapshotMagic {
@@ -194,25 +194,25 @@ func parseGroupSnapshot(b []byte, cluster scstore.ClusterID) (scstore.GroupID, [
 		return fail(fmt.Sprintf("version %d, want %d", b[4], wireVersion), scstore.ErrVersion)
 	}
 	body, count, length := b[groupSnapshotHeaderBytes:], binary.BigEndian.Uint64(b[16:]), binary.BigEndian.Uint64(b[24:])
-	if !isZero(b[5:8]) || length > MaxStateBytes || count > MaxMoments || length+count*momentBytes != uint64(len(body)) {
+	if !isZero(b[5:8]) || length > MaxStateBytes || count > MaxFingerprints || length+count*fingerprintBytes != uint64(len(body)) {
 		return fail("bad header", scstore.ErrCorrupt)
 	}
 	if checksum(cluster, body) != binary.BigEndian.Uint32(b[32:]) {
 		return fail("state fails its checksum", scstore.ErrCorrupt)
 	}
-	moments := make([]Moment, count)
-	for i := range moments {
-		at := body[i*momentBytes:]
-		moments[i] = Moment{Index: binary.BigEndian.Uint64(at), Digest: binary.BigEndian.Uint64(at[8:])}
-		if moments[i].Index == 0 || i > 0 && moments[i].Index <= moments[i-1].Index {
-			return fail("moments do not rise", scstore.ErrCorrupt)
+	fingerprints := make([]Fingerprint, count)
+	for i := range fingerprints {
+		at := body[i*fingerprintBytes:]
+		fingerprints[i] = Fingerprint{Index: binary.BigEndian.Uint64(at), Digest: binary.BigEndian.Uint64(at[8:])}
+		if fingerprints[i].Index == 0 || i > 0 && fingerprints[i].Index <= fingerprints[i-1].Index {
+			return fail("fingerprints do not rise", scstore.ErrCorrupt)
 		}
 	}
-	s, err := meta.ParseState(body[count*momentBytes:])
+	s, err := meta.ParseState(body[count*fingerprintBytes:])
 	if err != nil {
 		return fail("state", err)
 	}
-	return scstore.GroupID(binary.BigEndian.Uint64(b[8:])), moments, s, nil
+	return scstore.GroupID(binary.BigEndian.Uint64(b[8:])), fingerprints, s, nil
 }
 
 // member is the content of the member file.

@@ -49,9 +49,9 @@ func golden(t *testing.T, name string, b []byte) {
 }
 
 var (
-	testCluster = scstore.ClusterID{0: 0xc1, 15: 1}
-	testMoments = []Moment{{Index: 1230, Digest: 0x1122334455667788}, {Index: 1234, Digest: 0x99aabbccddeeff00}}
-	testMember  = member{cluster: testCluster, disk: scstore.StoreID{0: 0xd1, 15: 2}}
+	testCluster      = scstore.ClusterID{0: 0xc1, 15: 1}
+	testFingerprints = []Fingerprint{{Index: 1230, Digest: 0x1122334455667788}, {Index: 1234, Digest: 0x99aabbccddeeff00}}
+	testMember       = member{cluster: testCluster, disk: scstore.StoreID{0: 0xd1, 15: 2}}
 )
 
 func testEntry() entry {
@@ -68,7 +68,7 @@ func testState() *meta.State {
 
 func TestGolden_Cluster(t *testing.T) {
 	golden(t, "v1/entry", testEntry().encode(testCluster))
-	golden(t, "v1/group_snapshot", groupSnapshot(testCluster, 7, testMoments, testState()))
+	golden(t, "v1/group_snapshot", groupSnapshot(testCluster, 7, testFingerprints, testState()))
 	golden(t, "v1/member", testMember.encode())
 }
 
@@ -121,24 +121,24 @@ func FuzzParseEntry(f *testing.F) {
 }
 
 func FuzzParseGroupSnapshot(f *testing.F) {
-	f.Add(groupSnapshot(testCluster, 7, testMoments, testState()))
+	f.Add(groupSnapshot(testCluster, 7, testFingerprints, testState()))
 	f.Add(groupSnapshot(testCluster, 1, nil, meta.NewGroup(7)))
 	f.Fuzz(func(t *testing.T, b []byte) {
 		sealed := slices.Clone(b)
 		if len(b) >= groupSnapshotHeaderBytes {
 			seed := testCluster
-			count := min(binary.BigEndian.Uint64(b[16:]), uint64(len(b)-groupSnapshotHeaderBytes)/momentBytes)
+			count := min(binary.BigEndian.Uint64(b[16:]), uint64(len(b)-groupSnapshotHeaderBytes)/fingerprintBytes)
 			binary.BigEndian.PutUint64(sealed[16:], count)
-			binary.BigEndian.PutUint64(sealed[24:], uint64(len(b)-groupSnapshotHeaderBytes)-count*momentBytes)
+			binary.BigEndian.PutUint64(sealed[24:], uint64(len(b)-groupSnapshotHeaderBytes)-count*fingerprintBytes)
 			binary.BigEndian.PutUint32(sealed[32:], checksum(seed, sealed[groupSnapshotHeaderBytes:]))
 			binary.BigEndian.PutUint32(sealed[36:], checksum(seed, sealed[:36]))
 		}
 		for _, b := range [][]byte{b, sealed} {
-			id, moments, s, err := parseGroupSnapshot(b, testCluster)
+			id, fingerprints, s, err := parseGroupSnapshot(b, testCluster)
 			if err != nil {
 				continue
 			}
-			again := groupSnapshot(testCluster, id, moments, s)
+			again := groupSnapshot(testCluster, id, fingerprints, s)
 			if !bytes.Equal(again, b) {
 				t.Fatal("another encoding")
 			}

@@ -51,8 +51,8 @@ func (c *Cluster) Disturb(id scstore.GroupID) {
 	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	moments := g.shown.past.moments
-	moments[len(moments)-1].Digest++
+	fingerprints := g.shown.past.fingerprints
+	fingerprints[len(fingerprints)-1].Digest++
 }
 
 // Pause stops a replica for a while, as a leader does whom nobody follows.

@@ -132,18 +132,18 @@ func (r *replica) RecoverFromSnapshot(from io.Reader, _ []sm.SnapshotFile, _ <-c
 	if err != nil {
 		return err
 	}
-	id, moments, state, err := parseGroupSnapshot(b, r.g.c.options.Cluster)
+	id, fingerprints, state, err := parseGroupSnapshot(b, r.g.c.options.Cluster)
 	if err == nil && (id != r.g.id || state.Group() != id) {
 		err = fmt.Errorf("snapshot of group %d with the state of group %d: %w", id, state.Group(), scstore.ErrCorrupt)
 	}
 	r.g.mu.Lock()
 	defer r.g.mu.Unlock()
-	next := past{moments}
+	next := past{fingerprints}
 	switch own := r.past.last(); {
 	case err != nil:
 		r.halt(unreadable(err))
 		return nil
-	case next.relate(own) == momentDiffers: // accepting it would discard what only this host has
+	case next.relate(own) == fingerprintDiffers: // accepting it would discard what only this host has
 		r.halt(OtherPast(r.g.id, own.Index, "the leader of the cluster"))
 		return nil
 	}

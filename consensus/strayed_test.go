@@ -12,23 +12,23 @@ import (
 	"scstore/consensus/meta"
 )
 
-// moments is how far a host has come, and a few moments before.
-func (w *world) moments(h *host) []consensus.Moment {
+// fingerprints is how far a host has come, and a few fingerprints before.
+func (w *world) fingerprints(h *host) []consensus.Fingerprint {
 	w.t.Helper()
-	m, err := h.c.Moments(theGroup)
+	m, err := h.c.Fingerprints(theGroup)
 	if err != nil {
 		w.t.Fatal(err)
 	}
 	return m
 }
 
-// moment is how far a host has come.
-func (w *world) moment(h *host) consensus.Moment {
+// fingerprint is how far a host has come.
+func (w *world) fingerprint(h *host) consensus.Fingerprint {
 	w.t.Helper()
-	if m := w.moments(h); len(m) > 0 {
+	if m := w.fingerprints(h); len(m) > 0 {
 		return m[0]
 	}
-	return consensus.Moment{}
+	return consensus.Fingerprint{}
 }
 
 // term is that of the leader whom a host knows.
@@ -45,9 +45,9 @@ func (w *world) term(h *host) uint64 {
 // another.
 func (w *world) samePast() {
 	w.t.Helper()
-	w.eventually("equal moments", func() bool {
+	w.eventually("equal fingerprints", func() bool {
 		for _, h := range w.hosts {
-			if w.moment(h) != w.moment(w.hosts[0]) {
+			if w.fingerprint(h) != w.fingerprint(w.hosts[0]) {
 				return false
 			}
 		}
@@ -64,9 +64,9 @@ func (w *world) compareAll() {
 			if asker.c == nil || judge.c == nil {
 				continue
 			}
-			m := w.moments(asker)
+			m := w.fingerprints(asker)
 			if v, err := judge.c.Compare(within(w.t, 2*time.Second), theGroup, m); err == nil && v == consensus.VerdictOther {
-				w.t.Fatalf("host %d says that host %d has a different history at %+v, its own is %+v", judge.replica, asker.replica, m, w.moments(judge))
+				w.t.Fatalf("host %d says that host %d has a different history at %+v, its own is %+v", judge.replica, asker.replica, m, w.fingerprints(judge))
 			}
 		}
 	}
@@ -121,7 +121,7 @@ func TestCluster_EqualMembersHaveTheSamePast(t *testing.T) {
 			w.leader()
 			w.propose(w.hosts[0], createVolume(50))
 			w.samePast()
-			before := w.moment(w.hosts[0])
+			before := w.fingerprint(w.hosts[0])
 			for _, h := range w.hosts { // from the snapshot and the log behind it
 				w.cutPower(h)
 			}
@@ -129,7 +129,7 @@ func TestCluster_EqualMembersHaveTheSamePast(t *testing.T) {
 				w.open(h, consensus.Group{})
 			}
 			w.leader()
-			w.eventually("the same moment after a restart", func() bool { return w.moment(w.hosts[1]) == before })
+			w.eventually("the same fingerprint after a restart", func() bool { return w.fingerprint(w.hosts[1]) == before })
 			w.samePast()
 			if before.Index < 900 {
 				t.Errorf("only %d entries", before.Index)
@@ -195,7 +195,7 @@ func TestCluster_AHostThatAloneRemembersIsFound(t *testing.T) {
 				w.open(a, consensus.Group{})
 				for _, judge := range []*host{b, c} {
 					w.eventually("a verdict", func() bool {
-						v, err := judge.c.Compare(t.Context(), theGroup, w.moments(a))
+						v, err := judge.c.Compare(t.Context(), theGroup, w.fingerprints(a))
 						return err == nil && v == consensus.VerdictOther
 					})
 					if v, _ := w.judge(judge, a); v != consensus.VerdictOther {
@@ -208,7 +208,7 @@ func TestCluster_AHostThatAloneRemembersIsFound(t *testing.T) {
 				w.agree(map[int]bool{900: true, 100: false}, b, c)
 				for _, h := range []*host{b, c} {
 					for _, judge := range []*host{b, c} {
-						if v, err := judge.c.Compare(t.Context(), theGroup, w.moments(h)); err != nil || v != consensus.VerdictSame {
+						if v, err := judge.c.Compare(t.Context(), theGroup, w.fingerprints(h)); err != nil || v != consensus.VerdictSame {
 							t.Errorf("host %d of host %d: %d, %v", judge.replica, h.replica, v, err)
 						}
 					}

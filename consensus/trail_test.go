@@ -10,7 +10,7 @@ import (
 
 // judge lets a host compare the entries of another one with its own. It asks again, as
 // hosts do: while one leads in vain there is no majority, and then it stops its replica for a while.
-func (w *world) judge(judge, asker *host) (v consensus.Verdict, m consensus.Moment) {
+func (w *world) judge(judge, asker *host) (v consensus.Verdict, m consensus.Fingerprint) {
 	w.t.Helper()
 	w.eventually("entries are compared", func() bool {
 		entries, err := asker.c.Entries(theGroup)
@@ -54,16 +54,16 @@ func TestCluster_AnotherRefusalIsNoOtherHistory(t *testing.T) {
 			b = w.hosts[2]
 		}
 		w.propose(a, createVolume(90))
-		w.eventually("as far", func() bool { return w.moment(a).Index == w.moment(b).Index })
-		if v, err := a.c.Compare(t.Context(), theGroup, w.moments(b)); err != nil || v != consensus.VerdictOther {
+		w.eventually("as far", func() bool { return w.fingerprint(a).Index == w.fingerprint(b).Index })
+		if v, err := a.c.Compare(t.Context(), theGroup, w.fingerprints(b)); err != nil || v != consensus.VerdictOther {
 			t.Fatalf("the digests are equal: %d, %v", v, err)
 		}
 		v, m := w.judge(a, b)
-		if v != consensus.VerdictSame || m != w.moment(a) {
+		if v != consensus.VerdictSame || m != w.fingerprint(a) {
 			t.Fatalf("got verdict %d and %+v", v, m)
 		}
 		w.propose(a, createVolume(91))
-		w.eventually("as far", func() bool { return w.moment(a).Index == w.moment(b).Index })
+		w.eventually("as far", func() bool { return w.fingerprint(a).Index == w.fingerprint(b).Index })
 		if b.c.Adopt(theGroup, m) {
 			t.Error("an old digest was adopted")
 		}
@@ -73,8 +73,8 @@ func TestCluster_AnotherRefusalIsNoOtherHistory(t *testing.T) {
 		for n := range 100 {
 			w.propose(a, createVolume(100+n))
 		}
-		w.eventually("the same digests", func() bool { return w.moment(a) == w.moment(b) })
-		if v, err := a.c.Compare(t.Context(), theGroup, w.moments(b)); err != nil || v != consensus.VerdictSame {
+		w.eventually("the same digests", func() bool { return w.fingerprint(a) == w.fingerprint(b) })
+		if v, err := a.c.Compare(t.Context(), theGroup, w.fingerprints(b)); err != nil || v != consensus.VerdictSame {
 			t.Errorf("after that: %d, %v", v, err)
 		}
 	})
@@ -98,7 +98,7 @@ func TestCluster_AHostThatWasAwayGetsTheSameHistory(t *testing.T) {
 		for n := range 200 {
 			w.propose(a, createVolume(1+n))
 		}
-		w.eventually("as far", func() bool { return w.moment(a).Index == w.moment(b).Index })
+		w.eventually("as far", func() bool { return w.fingerprint(a).Index == w.fingerprint(b).Index })
 		if v, m := w.judge(a, b); v != consensus.VerdictSame || !b.c.Adopt(theGroup, m) {
 			t.Fatalf("got verdict %d and %+v", v, m)
 		}

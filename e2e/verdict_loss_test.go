@@ -282,11 +282,11 @@ func (w *trial) heal(b *blow) {
 	}
 }
 
-// judge compares what the successor of a ward had with the verdicts, the report and the ledger. The client of the old
+// judge compares what the successor of a ward had with the verdicts, the report and the state log. The client of the old
 // owner has had the chance to go on after the healing, so whatever that host has acknowledged then counts too.
 func (w *trial) judge(b *blow, v *ward, f *fate) error {
 	w.tally.add(fmt.Sprintf("verdict: %s, %s", f.after.Outcome, f.after.Loss))
-	known := hostOf(f.before.Owner) == v.host // else the ledger has writes that an earlier takeover has lost
+	known := hostOf(f.before.Owner) == v.host // else the state log has writes that an earlier takeover has lost
 	if known && v.steady && v.placement.DegradeAfterMs == patientMs && w.covers(b, v) {
 		if w.tally.add("sync promises held to the last command"); f.after.Loss != api.LossUnflushed || len(f.after.LostSnapshots) > 0 {
 			w.broken(brokenCommand, "%s has mode sync, and only commands have happened, but: %s", v.name, f.after.Text)

@@ -26,7 +26,7 @@ func (w *trial) lookBack(v *ward, d time.Duration) {
 }
 
 // expectPoints reads the newest restore points that a host is said to have. Each has to show all disks in one state of the
-// ledger, which was not made after the point's time.
+// state log, which was not made after the point's time.
 func (w *trial) expectPoints(v *ward, host string) {
 	h, err := w.clients[host].History(w.ctx, api.HistoryQuery{Name: v.name})
 	if err != nil || v.torn {
@@ -43,7 +43,7 @@ func (w *trial) expectPoints(v *ward, host string) {
 		s.close()
 		w.tally.add("restore points read")
 		v.mu.Lock()
-		seen := slices.ContainsFunc(v.entries, func(e ledgerEntry) bool { return e.after == s.picture && !e.sent.After(p.At) })
+		seen := slices.ContainsFunc(v.entries, func(e stateEntry) bool { return e.after == s.picture && !e.sent.After(p.At) })
 		if v.mu.Unlock(); !seen {
 			w.broken(brokenPoint, "%s@%s at %s", v.name, p.Name, host)
 		}

@@ -26,7 +26,7 @@ func placementText(p api.Placement) string {
 // draft adds a ward, which does not exist in the cluster yet.
 func (w *trial) draft(p wardPlan) *ward {
 	v := &ward{
-		ledger: newLedger(w.record.Log("client-" + p.Name)), number: uint64(len(w.wards)), name: p.Name, disks: []string{p.Name},
+		stateLog: newStateLog(w.record.Log("client-" + p.Name)), number: uint64(len(w.wards)), name: p.Name, disks: []string{p.Name},
 		host: p.Host, mounted: p.Mounted, inherits: p.Placement == nil, placement: *cmp.Or(p.Placement, &w.folder),
 	}
 	if p.VM {

@@ -18,7 +18,7 @@ import (
 
 // ward is a volume, or a stopped VM with two disks, and the client that writes it.
 type ward struct {
-	*ledger
+	*stateLog
 	number    uint64
 	name      string
 	disks     []string
@@ -27,10 +27,10 @@ type ward struct {
 	placement api.Placement
 
 	host    string    // its owner, as far as the client knows
-	takenAt time.Time // of the last takeover that was compared with the ledger
+	takenAt time.Time // of the last takeover that was compared with the state log
 	// steady says that its promise has held, and that only commands have happened since, which have to keep it.
 	steady   bool
-	torn     bool   // a loss has left its disks from different moments, which its ledger has then taken over
+	torn     bool   // a loss has left its disks from different moments, which its state log has then taken over
 	snapshot string // the latest one; empty: none
 	shot     picture
 
@@ -101,7 +101,7 @@ func (w *trial) open(ctx context.Context, host string, v *ward, suffix string, m
 	var ends []func()
 	s.close = func() {
 		for _, disk := range s.disks {
-			_ = disk.Close() // the ledger knows what was acknowledged
+			_ = disk.Close() // the state log knows what was acknowledged
 		}
 		for _, end := range ends {
 			end()
@@ -183,7 +183,7 @@ func (v *ward) writing() bool {
 	}
 }
 
-// inspect compares a ward with its ledger while no loss is inflicted. Nothing may be missing, unless a host has taken it
+// inspect compares a ward with its state log while no loss is inflicted. Nothing may be missing, unless a host has taken it
 // over meanwhile, and has reported that. With write, a client then writes it until its connection ends.
 func (w *trial) inspect(v *ward, write bool) error {
 	if err := w.rest(v); err != nil {

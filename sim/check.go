@@ -49,7 +49,7 @@ type checker struct {
 	history  map[scstore.VolumeID][]scstore.Position
 	promises map[*host]map[scstore.VolumeID]scstore.Fence
 	pins     []readPin
-	ledger   ledger
+	guest    answerLog
 	removed  bool // the lost disk was removed from the group
 }
 
@@ -63,7 +63,7 @@ func newChecker(w *World) *checker {
 	return &checker{
 		w: w, ref: w.newState(), last: map[scstore.VolumeID]meta.Record{}, truth: map[spot]content{}, lines: map[tenure]*line{},
 		history: map[scstore.VolumeID][]scstore.Position{}, promises: map[*host]map[scstore.VolumeID]scstore.Fence{},
-		ledger: ledger{upTo: map[scstore.Position]uint32{}},
+		guest: answerLog{upTo: map[scstore.Position]uint32{}},
 	}
 }
 
@@ -198,7 +198,7 @@ func (k *checker) promoted(o meta.Promote, now meta.Record, history []scstore.Po
 	if lost > 0 {
 		k.w.count.PromotesWithLoss++
 	}
-	if l := &k.ledger; now.ID == k.w.guarded {
+	if l := &k.guest; now.ID == k.w.guarded {
 		l.answers = l.answers[:len(l.answers)-len(l.after(now.Head))]
 	}
 	begin := k.at(now.ID, now.Head)
@@ -325,7 +325,7 @@ func (k *checker) crashed(h *host, c *replica) {
 				break
 			}
 			l.acked, l.total = got, l.total-len(l.writes)+n
-			k.ledger.forget(l.writes[n:])
+			k.guest.forget(l.writes[n:])
 			l.writes = l.writes[:n]
 			return
 		}
@@ -347,7 +347,7 @@ func (k *checker) sealed(h *host, c *replica, v version) {
 		k.w.fail("%x@%s is %v and %v", c.id[0], v.at, known, got)
 	}
 	if k.truth[at] = got; c.id == k.w.guarded {
-		k.ledger.upTo[v.at] = k.w.puts
+		k.guest.upTo[v.at] = k.w.puts
 	}
 	if l := k.line(h, c); got != l.acked {
 		k.w.fail("%s seals %x@%s with %v, acknowledged were %v", h.disk, c.id[0], v.at, got, l.acked)

@@ -188,7 +188,7 @@ func (k *checker) flushedToSites(under tenure, at scstore.Position) {
 		l.everywhere = at
 	}
 	if !l.promoted {
-		k.ledger.flushed = max(k.ledger.flushed, k.ledger.upTo[at])
+		k.guest.flushed = max(k.guest.flushed, k.guest.upTo[at])
 	}
 }
 

@@ -65,8 +65,8 @@ func (h *host) succeed(p *promotion, op meta.Promote, reachable []meta.DiskID) {
 	h.ask("promote"+p.id.String(), meta.Succeed{Promote: op, Lossless: got.Loss == verdict.Unflushed, TakenAtMs: h.wallMs()})
 }
 
-// ledger is the checker's own record of the guarded volume. Writes are numbered in the order of their answers.
-type ledger struct {
+// answerLog is the checker's own record of the guarded volume. Writes are numbered in the order of their answers.
+type answerLog struct {
 	answers []answer                    // of the writes that are in the history, or may enter it
 	upTo    map[scstore.Position]uint32 // a position has the writes up to this number
 	flushed uint32                      // and so has the last flush in mode sync
@@ -79,12 +79,12 @@ type answer struct {
 }
 
 // after returns the writes that a position lacks.
-func (l *ledger) after(at scstore.Position) []answer {
+func (l *answerLog) after(at scstore.Position) []answer {
 	return l.answers[sort.Search(len(l.answers), func(i int) bool { return l.answers[i].number > l.upTo[at] }):]
 }
 
 // forget removes the writes that a crash of their owner has lost.
-func (l *ledger) forget(lost []put) {
+func (l *answerLog) forget(lost []put) {
 	l.answers = slices.DeleteFunc(l.answers, func(a answer) bool {
 		return slices.ContainsFunc(lost, func(p put) bool { return p.number == a.number })
 	})
@@ -100,12 +100,12 @@ func span(writes []answer) time.Duration {
 
 // answered enters a write of the guarded volume, and checks that every bound in the log still holds (I15).
 func (k *checker) answered(p put) {
-	k.ledger.answers = append(k.ledger.answers, answer{p.number, k.w.now})
+	k.guest.answers = append(k.guest.answers, answer{p.number, k.w.now})
 	if k.w.maxLossMs == 0 {
 		return
 	}
 	for _, r := range k.ref.Replicas(k.w.guarded) {
-		if lacks := span(k.ledger.after(r.Complete)); r.WithinMs > 0 && lacks.Milliseconds() > r.WithinMs {
+		if lacks := span(k.guest.after(r.Complete)); r.WithinMs > 0 && lacks.Milliseconds() > r.WithinMs {
 			k.w.fail("%s lacks the writes of %v, and the log says %d ms", r.Disk, lacks, r.WithinMs)
 		}
 	}
@@ -122,7 +122,7 @@ func (k *checker) canBeSucceeded(id scstore.VolumeID) {
 // succeeded compares the report of a takeover with the writes that it has lost (I14, I15).
 func (k *checker) succeeded(o meta.Succeed) {
 	k.w.count.Takeovers++
-	lost := k.ledger.after(o.Position)
+	lost := k.guest.after(o.Position)
 	if !o.Lossless {
 		k.w.count.BoundedTakeovers++
 		k.w.count.LostMs += int(span(lost).Milliseconds())
@@ -134,7 +134,7 @@ func (k *checker) succeeded(o meta.Succeed) {
 	if l := k.lines[tenure{o.ID, o.Fence - 1}]; l != nil && o.Position.Compare(l.everywhere) < 0 {
 		k.w.fail("%x was taken over at %s without a loss, and a flush of %s was answered", o.ID[0], o.Position, l.everywhere)
 	}
-	if k.w.promises() && len(lost) > 0 && lost[0].number <= k.ledger.flushed {
+	if k.w.promises() && len(lost) > 0 && lost[0].number <= k.guest.flushed {
 		k.w.fail("%x was taken over at %s without a loss, and write %d was flushed at an earlier owner", o.ID[0], o.Position, lost[0].number)
 	}
 }

@@ -90,7 +90,7 @@ func (h *host) pressure(v *core.View, here *core.Here) (p core.Pressure) {
 	}
 	table := plan.Table{Volume: v.ID}
 	for i, at := range here.Marks {
-		table.Moments = append(table.Moments, plan.Moment{At: at, Keepers: keepers[at]})
+		table.Versions = append(table.Versions, plan.Version{At: at, Keepers: keepers[at]})
 		table.Parts = append(table.Parts, plan.Part{From: i, To: i + 1, Bytes: 1})
 	}
 	need := plan.Need{Purpose: plan.ForScarcity, Bytes: int64(len(here.Marks)), LeastBytes: 1}

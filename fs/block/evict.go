@@ -86,9 +86,9 @@ func (t *Table) exclusive(at scstore.Tag, e scstore.Extent) (list []scstore.Exte
 		return nil, fmt.Errorf("evict: %w", err)
 	}
 	defer pin.Release()
-	gens, moments := t.moments()
+	gens, generations := t.generations()
 	i, _ := slices.BinarySearch(gens, pin.gen)
-	if len(moments[i].Tags) > 1 || i == len(gens)-1 { // the newest mark identifies the content of the head
+	if len(generations[i].Tags) > 1 || i == len(gens)-1 { // the newest mark identifies the content of the head
 		return nil, nil
 	}
 	own, next := newLookup(t, pin.gen), newLookup(t, gens[i+1])

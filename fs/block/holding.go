@@ -10,15 +10,15 @@ import (
 )
 
 // Holdings says which views of a table keep how much of its stored data. Each version of a
-// block is shown by consecutive moments, and possibly by the head. So the caller can compute
-// what any removal would free: the parts whose moments are all removed.
+// block is shown by consecutive generations, and possibly by the head. So the caller can compute
+// what any removal would free: the parts whose generations are all removed.
 type Holdings struct {
-	Moments []Moment // the oldest first
+	Moments []Generation // the oldest first
 	Parts   []Holding
 }
 
-// Moment is a generation of a table that something keeps.
-type Moment struct {
+// Generation is a past state of a table that something keeps.
+type Generation struct {
 	Tags    []scstore.Tag // its marks
 	Clones  int           // tables that are based on it
 	Readers int           // open views
@@ -38,7 +38,7 @@ type Holding struct {
 func (t *Table) Holdings(ctx context.Context) (Holdings, error) {
 	s := t.store
 	s.mapMu.RLock()
-	pins, moments := t.moments()
+	pins, generations := t.generations()
 	keeps := tableKeep{exists: true, dead: t.dead, pins: pins}
 	s.mapMu.RUnlock()
 	keep, bytes := &retention{table: func(uint32) tableKeep { return keeps }}, map[Holding]int64{}
@@ -57,7 +57,7 @@ func (t *Table) Holdings(ctx context.Context) (Holdings, error) {
 		}
 		rest.from = w.reached
 	}
-	h := Holdings{Moments: moments}
+	h := Holdings{Moments: generations}
 	for part, n := range bytes {
 		part.Bytes = n
 		h.Parts = append(h.Parts, part)
@@ -89,8 +89,8 @@ func countHoldings(bytes map[Holding]int64, versions []entry, pins []uint32) {
 	}
 }
 
-// moments returns the pinned generations, ascending, and what keeps each.
-func (t *Table) moments() ([]uint32, []Moment) {
+// generations returns the pinned generations, ascending, and what keeps each.
+func (t *Table) generations() ([]uint32, []Generation) {
 	t.pinMu.Lock()
 	defer t.pinMu.Unlock()
 	gens := make([]uint32, 0, len(t.pins))
@@ -98,16 +98,16 @@ func (t *Table) moments() ([]uint32, []Moment) {
 		gens = append(gens, gen)
 	}
 	slices.Sort(gens)
-	moments := make([]Moment, len(gens))
+	generations := make([]Generation, len(gens))
 	for _, m := range t.sortedMarks() {
 		i, _ := slices.BinarySearch(gens, m.gen)
-		moments[i].Tags = append(moments[i].Tags, m.tag)
+		generations[i].Tags = append(generations[i].Tags, m.tag)
 	}
 	for i, gen := range gens {
-		moments[i].Clones = t.clones[gen]
-		moments[i].Readers = t.pins[gen] - t.clones[gen] - len(moments[i].Tags)
+		generations[i].Clones = t.clones[gen]
+		generations[i].Readers = t.pins[gen] - t.clones[gen] - len(generations[i].Tags)
 	}
-	return gens, moments
+	return gens, generations
 }
 
 // Clones returns the number of tables that are based on this one.
@@ -126,3 +126,8 @@ func (t *Table) ClonesAt(at scstore.Tag) int {
 	}
 	return 0
 }
+
+// Moment is the name that Generation has in releases up to 0.5.
+//
+// Deprecated: Use Generation.
+type Moment = Generation

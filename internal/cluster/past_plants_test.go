@@ -35,9 +35,9 @@ func TestCluster_HostsWithOtherRefusalsGoOn(t *testing.T) {
 			}
 		}
 		w.eventually("the same digests", func() bool {
-			var newest []consensus.Moment
+			var newest []consensus.Fingerprint
 			for _, h := range hosts {
-				m, err := h.c.raft.Moments(meta.GroupNamespace)
+				m, err := h.c.raft.Fingerprints(meta.GroupNamespace)
 				if err != nil {
 					t.Fatal(err)
 				}

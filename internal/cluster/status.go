@@ -37,7 +37,7 @@ type HostStatus struct {
 	RTT       time.Duration
 	Heard     bool          // there is a recent reading of its clock
 	Skew      time.Duration // how far its clock is ahead of this one
-	Strayed   bool          // its history differs from this host's: see consensus.Moment
+	Strayed   bool          // its history differs from this host's: see consensus.Fingerprint
 	Sent      uint64        // bytes sent to it, in packets with their overhead
 	Received  uint64
 	LastErr   error // of the last attempt to connect

@@ -132,7 +132,7 @@ type Host struct {
 	stop context.CancelFunc
 	done sync.WaitGroup // Add only while mu is held and life is not over
 
-	mountKeeper mount.Keeper
+	mountKeeper mount.KeeperControl
 	mountPoint  atomic.Pointer[mount.Point] // Point, for the goroutines that start before it
 
 	closeOnce sync.Once
@@ -251,7 +251,7 @@ func newHost(o Options) *Host {
 
 // openListeners opens the listeners, or uses those that systemd has opened.
 func (h *Host) openListeners() error {
-	h.mountKeeper = mount.NewKeeper(h.o.Dir, h.disk(), h.o.MountKeeper)
+	h.mountKeeper = mount.NewKeeperControl(h.o.Dir, h.disk(), h.o.MountKeeper)
 	passed, err := h.mountKeeper.TakeStored(activation.Files(true))
 	if err != nil {
 		h.log.Warn("the mount that systemd has kept cannot go on", "err", err)

@@ -48,13 +48,13 @@ type namespaces struct {
 
 // namespace is one site.
 type namespace struct {
-	keeper *keeper
-	fd     int // of the namespace
-	tun    *os.File
-	raw    syscall.RawConn // of tun
-	addrs  []netip.Addr
-	stray  atomic.Uint64
-	failed error // the error that ended its reader; read after the readers were joined
+	starter *starter
+	fd      int // of the namespace
+	tun     *os.File
+	raw     syscall.RawConn // of tun
+	addrs   []netip.Addr
+	stray   atomic.Uint64
+	failed  error // the error that ended its reader; read after the readers were joined
 }
 
 func openNamespaces(ctx context.Context, o Options, pairs [][]*pair, pool *packets) (*namespaces, error) {
@@ -89,7 +89,7 @@ func advise(err error) error {
 // openNamespace creates a namespace with its device.
 func openNamespace(addrs []netip.Addr) (*namespace, error) {
 	ns := &namespace{fd: -1, addrs: addrs}
-	k, err := startKeeper(func() error {
+	k, err := newStarter(func() error {
 		if err := unix.Unshare(unix.CLONE_NEWNET); err != nil {
 			return fmt.Errorf("unshare network: %w", err)
 		}
@@ -109,7 +109,7 @@ func openNamespace(addrs []netip.Addr) (*namespace, error) {
 	if err != nil {
 		return nil, errors.Join(err, ns.closeFiles())
 	}
-	ns.keeper = k
+	ns.starter = k
 	return ns, nil
 }
 
@@ -261,7 +261,7 @@ func (c *namespaces) via(_, to int, target netip.AddrPort) (netip.AddrPort, erro
 	return target, nil
 }
 
-func (c *namespaces) start(site int, cmd *exec.Cmd) error { return c.sites[site].keeper.start(cmd) }
+func (c *namespaces) start(site int, cmd *exec.Cmd) error { return c.sites[site].starter.start(cmd) }
 
 // do calls f on this goroutine's thread, which is in the site's namespace meanwhile.
 func (c *namespaces) do(site int, f func() error) (err error) {
@@ -319,7 +319,7 @@ func (c *namespaces) close() error {
 	c.mu.Unlock()
 	var err error
 	for _, ns := range c.sites {
-		ns.keeper.close()
+		ns.starter.close()
 		err = errors.Join(err, ns.closeFiles())
 	}
 	c.readers.Wait()

@@ -29,11 +29,11 @@ const (
 
 // relay is the carrier of UDP datagrams over loopback. Safe for concurrent use.
 type relay struct {
-	pairs  [][]*pair
-	pool   *packets
-	hosts  int
-	keeper *keeper
-	strays []atomic.Uint64 // by site
+	pairs   [][]*pair
+	pool    *packets
+	hosts   int
+	starter *starter
+	strays  []atomic.Uint64 // by site
 
 	mu     sync.Mutex
 	paths  map[question]*relayPath
@@ -47,12 +47,12 @@ type question struct {
 }
 
 func openRelay(o Options, pairs [][]*pair, pool *packets) (*relay, error) {
-	k, err := startKeeper(func() error { return nil })
+	k, err := newStarter(func() error { return nil })
 	if err != nil {
 		return nil, err
 	}
 	return &relay{
-		pairs: pairs, pool: pool, hosts: o.HostsPerSite, keeper: k,
+		pairs: pairs, pool: pool, hosts: o.HostsPerSite, starter: k,
 		strays: make([]atomic.Uint64, len(o.Sites)), paths: make(map[question]*relayPath),
 	}, nil
 }
@@ -69,7 +69,7 @@ func (r *relay) do(_ int, f func() error) error {
 	return f()
 }
 
-func (r *relay) start(_ int, cmd *exec.Cmd) error { return r.keeper.start(cmd) }
+func (r *relay) start(_ int, cmd *exec.Cmd) error { return r.starter.start(cmd) }
 
 func (r *relay) siteStats(site int) (SiteStats, error) {
 	return SiteStats{Stray: r.strays[site].Load()}, nil
@@ -107,7 +107,7 @@ func (r *relay) close() error {
 	r.closed = true
 	paths := r.paths
 	r.mu.Unlock()
-	r.keeper.close()
+	r.starter.close()
 	var err error
 	for _, p := range paths {
 		err = errors.Join(err, p.close())

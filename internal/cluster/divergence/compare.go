@@ -18,23 +18,23 @@ import (
 
 // progress is the state of the comparison for one group.
 type progress struct {
-	moment consensus.Moment
-	term   uint64
-	at     time.Time // zero: compare at the next tick
-	tries  int       // without a final verdict
-	logged bool      // a contradiction was logged
+	fingerprint consensus.Fingerprint
+	term        uint64
+	at          time.Time // zero: compare at the next tick
+	tries       int       // without a final verdict
+	logged      bool      // a contradiction was logged
 }
 
 // due reports whether to compare again: when there are new entries or a new leader, or
 // after a minute. A host that has just started compares more often, because an old copy of
 // a folder shows after a start.
-func (p *progress) due(m consensus.Moment, term uint64, fresh bool, now time.Time) bool {
-	return fresh || p.at.IsZero() || m != p.moment || term != p.term || now.Sub(p.at) >= IdlePeriod
+func (p *progress) due(m consensus.Fingerprint, term uint64, fresh bool, now time.Time) bool {
+	return fresh || p.at.IsZero() || m != p.fingerprint || term != p.term || now.Sub(p.at) >= IdlePeriod
 }
 
 // Run compares this host's history with that of other hosts, until ctx ends. It ends this
 // host if a majority contradicts it: a disk was set back to an older copy, this host's or
-// others' (see consensus.Moment). The first request is sent before this host can win an
+// others' (see consensus.Fingerprint). The first request is sent before this host can win an
 // election, and before it serves anything.
 func (d *Detector) Run(ctx context.Context) {
 	started, known := time.Now(), map[meta.GroupID]*progress{}
@@ -61,12 +61,12 @@ func (d *Detector) Run(ctx context.Context) {
 // check sends a request to the leader of a group, or to another host if there is no
 // leader or it did not answer. A leader only does so if another host contradicts it.
 func (d *Detector) check(ctx context.Context, g meta.GroupID, p *progress, fresh bool) {
-	moments, err := d.o.Raft.Moments(g)
-	if err != nil || len(moments) == 0 {
+	fingerprints, err := d.o.Raft.Fingerprints(g)
+	if err != nil || len(fingerprints) == 0 {
 		return
 	}
 	l, err := d.o.Raft.Leader(g)
-	if err != nil || l.Here && !d.contradicted(g) || !p.due(moments[0], l.Term, fresh, time.Now()) {
+	if err != nil || l.Here && !d.contradicted(g) || !p.due(fingerprints[0], l.Term, fresh, time.Now()) {
 		return
 	}
 	peers := d.peers(l)
@@ -74,18 +74,18 @@ func (d *Detector) check(ctx context.Context, g meta.GroupID, p *progress, fresh
 		return
 	}
 	peer := peers[p.tries%len(peers)]
-	verdict, err := d.compareWith(ctx, peer, g, moments)
+	verdict, err := d.compareWith(ctx, peer, g, fingerprints)
 	if err != nil {
 		p.tries, p.at = p.tries+1, time.Time{}
 		d.o.Logger.Debug("histories not compared", "group", uint64(g), "with", peer.Name, "err", err)
 		return
 	}
 	if verdict != consensus.VerdictOther {
-		*p = progress{moment: moments[0], term: l.Term, at: time.Now()}
+		*p = progress{fingerprint: fingerprints[0], term: l.Term, at: time.Now()}
 		return
 	}
 	p.tries, p.at = p.tries+1, time.Time{}
-	against := d.poll(ctx, g, peers, moments)
+	against := d.poll(ctx, g, peers, fingerprints)
 	if !p.logged && d.o.Failure() == nil {
 		p.logged = true
 		d.o.Logger.Error("histories of hosts differ; a majority decides which is wrong", "group", uint64(g), "others", against)
@@ -110,13 +110,13 @@ func (d *Detector) peers(l consensus.Leader) (list []meta.Host) {
 // poll is called when one host contradicts this one. It asks all others, and ends this
 // host if most voters contradict it. They then also report this host as different. It
 // returns the hosts that contradict it.
-func (d *Detector) poll(ctx context.Context, g meta.GroupID, peers []meta.Host, moments []consensus.Moment) string {
+func (d *Detector) poll(ctx context.Context, g meta.GroupID, peers []meta.Host, fingerprints []consensus.Fingerprint) string {
 	var asked sync.WaitGroup
 	verdicts := make([]consensus.Verdict, len(peers))
 	for i, h := range peers {
 		asked.Go(func() {
 			var err error
-			verdicts[i], err = d.compareWith(ctx, h, g, moments)
+			verdicts[i], err = d.compareWith(ctx, h, g, fingerprints)
 			if err != nil {
 				d.o.Logger.Debug("histories not compared", "group", uint64(g), "with", h.Name, "err", err)
 			}
@@ -132,15 +132,15 @@ func (d *Detector) poll(ctx context.Context, g meta.GroupID, peers []meta.Host, 
 	}
 	names := strings.Join(against, ", ")
 	if 2*len(against) > len(voters) {
-		d.o.Fail(consensus.OtherPast(g, moments[0].Index, names))
+		d.o.Fail(consensus.OtherPast(g, fingerprints[0].Index, names))
 	}
 	return names
 }
 
 // compareWith asks a host to judge this host's history of a group. If their digests differ, the
 // entries decide. A host of release 0.1 only has digests.
-func (d *Detector) compareWith(ctx context.Context, h meta.Host, g meta.GroupID, moments []consensus.Moment) (consensus.Verdict, error) {
-	b, err := d.request(ctx, h, quicnet.KindPast, encodeRequest(g, moments), 1)
+func (d *Detector) compareWith(ctx context.Context, h meta.Host, g meta.GroupID, fingerprints []consensus.Fingerprint) (consensus.Verdict, error) {
+	b, err := d.request(ctx, h, quicnet.KindPast, encodeRequest(g, fingerprints), 1)
 	if err != nil {
 		return 0, err
 	}
@@ -151,7 +151,7 @@ func (d *Detector) compareWith(ctx context.Context, h meta.Host, g meta.GroupID,
 	if err != nil || len(entries) == 0 {
 		return consensus.VerdictOther, err
 	}
-	b, err = d.request(ctx, h, quicnet.KindEntries, encodeRequest(g, entries), 1+momentBytes)
+	b, err = d.request(ctx, h, quicnet.KindEntries, encodeRequest(g, entries), 1+fingerprintBytes)
 	l, leaderErr := d.o.Raft.Leader(g)
 	switch {
 	case errors.Is(err, scstore.ErrNotFound):
@@ -166,7 +166,7 @@ func (d *Detector) compareWith(ctx context.Context, h meta.Host, g meta.GroupID,
 	if leaderErr != nil || l.Disk.Disk() != h.Disk {
 		return consensus.VerdictSame, nil
 	}
-	adopted := d.o.Raft.Adopt(g, parseMoment(b[1:]))
+	adopted := d.o.Raft.Adopt(g, parseFingerprint(b[1:]))
 	if adopted {
 		d.o.Logger.Info("this host and the leader computed other digests of the same history; this host adopts the leader's",
 			"group", uint64(g))

@@ -1,5 +1,5 @@
 // Package divergence compares this host's history of each group with those of the other hosts. Histories diverge when a disk is set
-// back to an older copy, which Raft does not notice (see consensus.Moment).
+// back to an older copy, which Raft does not notice (see consensus.Fingerprint).
 //
 // Invariants:
 //
@@ -39,11 +39,11 @@ const (
 // Raft is this host's replicas of the groups; see consensus.Cluster.
 type Raft interface {
 	Leader(g meta.GroupID) (consensus.Leader, error)
-	Moments(g meta.GroupID) ([]consensus.Moment, error)
-	Entries(g meta.GroupID) ([]consensus.Moment, error)
-	Compare(ctx context.Context, g meta.GroupID, moments []consensus.Moment) (consensus.Verdict, error)
-	CompareEntries(ctx context.Context, g meta.GroupID, entries []consensus.Moment) (consensus.Verdict, consensus.Moment, error)
-	Adopt(g meta.GroupID, m consensus.Moment) bool
+	Fingerprints(g meta.GroupID) ([]consensus.Fingerprint, error)
+	Entries(g meta.GroupID) ([]consensus.Fingerprint, error)
+	Compare(ctx context.Context, g meta.GroupID, fingerprints []consensus.Fingerprint) (consensus.Verdict, error)
+	CompareEntries(ctx context.Context, g meta.GroupID, entries []consensus.Fingerprint) (consensus.Verdict, consensus.Fingerprint, error)
+	Adopt(g meta.GroupID, m consensus.Fingerprint) bool
 }
 
 // Net sends requests to other hosts; see quicnet.Net.
@@ -79,15 +79,15 @@ func New(o Options) *Detector {
 
 // AnswerDigests answers quicnet.KindPast: it compares another host's history with this host's. Errors: ErrInvalid; those of Raft.
 func (d *Detector) AnswerDigests(ctx context.Context, from quicnet.Peer, request []byte) ([]byte, error) {
-	g, moments, err := parseRequest(request)
+	g, fingerprints, err := parseRequest(request)
 	if err != nil {
 		return nil, err
 	}
-	verdict, err := d.o.Raft.Compare(ctx, g, moments)
+	verdict, err := d.o.Raft.Compare(ctx, g, fingerprints)
 	if err != nil {
 		return nil, err
 	}
-	d.record(from.Disk.Disk(), g, moments[0], verdict)
+	d.record(from.Disk.Disk(), g, fingerprints[0], verdict)
 	return []byte{byte(verdict)}, nil
 }
 
@@ -104,11 +104,11 @@ func (d *Detector) AnswerEntries(ctx context.Context, from quicnet.Peer, request
 	if verdict == consensus.VerdictSame {
 		d.record(from.Disk.Disk(), g, at, verdict)
 	}
-	return appendMoment([]byte{byte(verdict)}, at), nil
+	return appendFingerprint([]byte{byte(verdict)}, at), nil
 }
 
 // record remembers hosts whose history differs from this host's: for Diverged, and because this host may be the wrong one.
-func (d *Detector) record(host meta.HostID, g meta.GroupID, m consensus.Moment, verdict consensus.Verdict) {
+func (d *Detector) record(host meta.HostID, g meta.GroupID, m consensus.Fingerprint, verdict consensus.Verdict) {
 	d.mu.Lock()
 	group, known := d.diverged[host]
 	switch {

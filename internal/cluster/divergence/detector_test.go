@@ -48,16 +48,16 @@ func (p *peer) Leader(meta.GroupID) (consensus.Leader, error) {
 	return consensus.Leader{Replica: 1, Disk: p.all[0].store, Here: p == p.all[0]}, nil
 }
 
-// Moments has a history only for the namespace, so that the other groups are not compared.
-func (p *peer) Moments(g meta.GroupID) ([]consensus.Moment, error) {
+// Fingerprints has a history only for the namespace, so that the other groups are not compared.
+func (p *peer) Fingerprints(g meta.GroupID) ([]consensus.Fingerprint, error) {
 	if g != meta.GroupNamespace {
 		return nil, nil
 	}
-	return []consensus.Moment{{Index: 1, Digest: p.digest}}, nil
+	return []consensus.Fingerprint{{Index: 1, Digest: p.digest}}, nil
 }
 
-func (p *peer) Entries(meta.GroupID) ([]consensus.Moment, error) {
-	return []consensus.Moment{{Index: 1, Digest: p.entry}}, nil
+func (p *peer) Entries(meta.GroupID) ([]consensus.Fingerprint, error) {
+	return []consensus.Fingerprint{{Index: 1, Digest: p.entry}}, nil
 }
 
 func verdictOf(same bool) consensus.Verdict {
@@ -67,15 +67,15 @@ func verdictOf(same bool) consensus.Verdict {
 	return consensus.VerdictOther
 }
 
-func (p *peer) Compare(_ context.Context, _ meta.GroupID, moments []consensus.Moment) (consensus.Verdict, error) {
-	return verdictOf(moments[0].Digest == p.digest), nil
+func (p *peer) Compare(_ context.Context, _ meta.GroupID, fingerprints []consensus.Fingerprint) (consensus.Verdict, error) {
+	return verdictOf(fingerprints[0].Digest == p.digest), nil
 }
 
-func (p *peer) CompareEntries(_ context.Context, _ meta.GroupID, entries []consensus.Moment) (consensus.Verdict, consensus.Moment, error) {
-	return verdictOf(entries[0].Digest == p.entry), consensus.Moment{Index: 1, Digest: p.digest}, nil
+func (p *peer) CompareEntries(_ context.Context, _ meta.GroupID, entries []consensus.Fingerprint) (consensus.Verdict, consensus.Fingerprint, error) {
+	return verdictOf(entries[0].Digest == p.entry), consensus.Fingerprint{Index: 1, Digest: p.digest}, nil
 }
 
-func (p *peer) Adopt(_ meta.GroupID, m consensus.Moment) bool {
+func (p *peer) Adopt(_ meta.GroupID, m consensus.Fingerprint) bool {
 	p.digest = m.Digest
 	return true
 }

@@ -67,7 +67,7 @@ type Options struct {
 	Here         meta.HostID
 	Restrictions Restrictions
 	Safeguard    Safeguard
-	Keeper       Keeper
+	Keeper       KeeperControl
 	// Targets returns the folders that are backup targets.
 	Targets func() []string
 	// AwaitReplay waits until the host knows all that it knew before its start.

@@ -21,22 +21,22 @@ const MaxAbsence = 60 * time.Second
 // Keep is the process that keeps a mount for the next host. See fusefs.Keep.
 func Keep(ctx context.Context) error { return fusefs.Keep(ctx, MaxAbsence, systemd.Own().Stopped) }
 
-// Keeper finds and starts the keeper of one store's mount. With the zero value, a mount ends with its process.
-type Keeper struct{ *fusefs.Keeper }
+// KeeperControl finds and starts the keeper of one store's mount. With the zero value, a mount ends with its process.
+type KeeperControl struct{ *fusefs.Keeper }
 
-// NewKeeper returns the Keeper of a store. command has the arguments with which this program calls Keep, and may be empty.
+// NewKeeperControl returns the KeeperControl of a store. command has the arguments with which this program calls Keep, and may be empty.
 // A copy of the folder gets another keeper, because it may lack what programs have written.
-func NewKeeper(store string, id scstore.DiskID, command []string) Keeper {
+func NewKeeperControl(store string, id scstore.DiskID, command []string) KeeperControl {
 	var folder syscall.Stat_t
 	if len(command) == 0 || syscall.Stat(store, &folder) != nil {
-		return Keeper{}
+		return KeeperControl{}
 	}
 	name := fmt.Sprintf("%s %d %d", id, folder.Dev, folder.Ino)
-	return Keeper{&fusefs.Keeper{Name: name, Command: command, Store: systemd.Store{}}}
+	return KeeperControl{&fusefs.Keeper{Name: name, Command: command, Store: systemd.Store{}}}
 }
 
 // CountStarts tells how often the store has been opened, by which a restored folder is recognized. It must come before New.
-func (k Keeper) CountStarts(starts uint64) {
+func (k KeeperControl) CountStarts(starts uint64) {
 	if k.Keeper != nil {
 		k.Generation = starts
 	}
@@ -44,7 +44,7 @@ func (k Keeper) CountStarts(starts uint64) {
 
 // TakeStored takes the descriptors of a mount out of those that systemd has passed, and makes sure that a keeper has them.
 // So programs wait for no longer than MaxAbsence, however long this start takes.
-func (k Keeper) TakeStored(passed []*os.File) (others []*os.File, err error) {
+func (k KeeperControl) TakeStored(passed []*os.File) (others []*os.File, err error) {
 	stored := map[string]*os.File{}
 	for _, f := range passed {
 		if f.Name() == fusefs.StoredDevice || f.Name() == fusefs.StoredLedger {
@@ -61,7 +61,7 @@ func (k Keeper) TakeStored(passed []*os.File) (others []*os.File, err error) {
 }
 
 // inherit returns the mount of the last process. Errors: ErrNotFound.
-func (k Keeper) inherit() (*fusefs.Inheritance, error) {
+func (k KeeperControl) inherit() (*fusefs.Inheritance, error) {
 	if k.Keeper == nil {
 		return nil, scstore.ErrNotFound
 	}
@@ -69,7 +69,7 @@ func (k Keeper) inherit() (*fusefs.Inheritance, error) {
 }
 
 // Abort makes the mount of the last process fail, if there is one.
-func (k Keeper) Abort() {
+func (k KeeperControl) Abort() {
 	if inherited, err := k.inherit(); err == nil { // else there is none, or inherit has ended it
 		inherited.Abort()
 	}

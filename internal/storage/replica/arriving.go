@@ -50,7 +50,7 @@ func (a arriving) Join(t *move.Target, g meta.GroupID, v message.PreparedVolume)
 		return fmt.Errorf("volume %s: another move is under way: %w", r.id, scstore.ErrBusy)
 	case role == core.Owner, role == core.Fenced:
 		return fmt.Errorf("volume %s is written under fence %d at host %s, which has not handed it over yet: %w", r.id, r.facts.Fence, here, scstore.ErrBusy)
-	case role == core.Keeper:
+	case role == core.Branching:
 		return fmt.Errorf("volume %s: host %s first makes a branch of what it wrote before: %w", r.id, here, scstore.ErrBusy)
 	case v.Fence < r.facts.Floor:
 		return fmt.Errorf("volume %s: fence %d: %w", r.id, v.Fence, scstore.ErrFenced)

@@ -144,7 +144,7 @@ func TestPromote_ManyUnderFaultsLoseNothingUnsaid(t *testing.T) {
 // storm is what happens to a world with one volume while guests write.
 type storm struct {
 	w       *world
-	l       *ledger
+	l       *guestRecord
 	rng     *rand.Rand
 	off     map[*testHost]bool // cut off
 	down    map[*testHost]bool
@@ -155,7 +155,7 @@ type storm struct {
 
 // newStorm makes the volume, and has its guests begin.
 func newStorm(w *world, rng *rand.Rand) *storm {
-	s := &storm{w: w, l: newLedger(w), rng: rng, off: map[*testHost]bool{}, down: map[*testHost]bool{}}
+	s := &storm{w: w, l: newGuestRecord(w), rng: rng, off: map[*testHost]bool{}, down: map[*testHost]bool{}}
 	w.hosts["A"].createSmall(vol, w.all...)
 	ctx, end := context.WithCancel(w.t.Context())
 	s.end = end

@@ -35,7 +35,7 @@ func (s *Set) Layout(id scstore.VolumeID) (Layout, error) { return s.o.Blocks.Ta
 // newDeviceHost returns what the devices need from this host.
 func (s *Set) newDeviceHost() *device.Host {
 	return &device.Host{
-		Fetcher: s.fetcher, Space: s.space, Traces: traceKeeper{s}, Logger: s.log, Now: s.now, Spawn: s.spawn, Stopping: s.fetchWaits,
+		Fetcher: s.fetcher, Space: s.space, Traces: traceStore{s}, Logger: s.log, Now: s.now, Spawn: s.spawn, Stopping: s.fetchWaits,
 		Refusals: &rate.Sometimes{Interval: time.Minute}, FlushLines: device.NewFlushLines(),
 	}
 }

@@ -27,7 +27,7 @@ const unread = ^uint64(0)
 // guest uses a volume at one host: it writes whenever the host lets it, and looks otherwise.
 type guest struct {
 	h   *testHost
-	l   *ledger
+	l   *guestRecord
 	rng *rand.Rand
 }
 
@@ -62,7 +62,7 @@ func (g *guest) turn(ctx context.Context) {
 	}
 }
 
-// write writes some blocks, and tells the ledger what was acknowledged.
+// write writes some blocks, and tells the record what was acknowledged.
 func (g *guest) write(ctx context.Context, d *device.Handle, v *volume.Volume) {
 	if g.l.isNew(g.h, v.Fence()) {
 		g.l.began(v.Fence(), g.look(v))

@@ -62,19 +62,19 @@ func (in inventory) Count(ctx context.Context, id scstore.VolumeID, purpose plan
 // tableOf converts the count of a table. live says whether its head is the volume's content.
 func tableOf(id scstore.VolumeID, counted block.Holdings, keepers core.Keepers, live bool) plan.Table {
 	t := plan.Table{Volume: id}
-	starts := make([]int, len(counted.Moments)+1) // a generation with several marks becomes as many moments
+	starts := make([]int, len(counted.Moments)+1) // a generation with several marks becomes as many versions
 	for i, m := range counted.Moments {
 		for _, tag := range m.Tags {
 			kinds := keepers[tag.Position()]
 			if tag.Kind != scstore.TagSealed || len(kinds) == 0 {
 				kinds = []plan.Kind{plan.Promised}
 			}
-			t.Moments = append(t.Moments, plan.Moment{At: tag.Position(), Keepers: kinds})
+			t.Versions = append(t.Versions, plan.Version{At: tag.Position(), Keepers: kinds})
 		}
 		if m.Clones > 0 || len(m.Tags) == 0 {
-			t.Moments = append(t.Moments, plan.Moment{Keepers: []plan.Kind{plan.Promised}})
+			t.Versions = append(t.Versions, plan.Version{Keepers: []plan.Kind{plan.Promised}})
 		}
-		starts[i+1] = len(t.Moments)
+		starts[i+1] = len(t.Versions)
 	}
 	for _, p := range counted.Parts {
 		t.Parts = append(t.Parts, plan.Part{From: starts[p.From], To: starts[p.To], Live: p.Head && live, Bytes: p.Bytes})

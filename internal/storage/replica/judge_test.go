@@ -10,7 +10,7 @@ import (
 
 // judge goes through the log and compares it with a ledger.
 type judge struct {
-	l       *ledger
+	l       *guestRecord
 	st      *meta.State
 	begin   map[scstore.Fence]maybe // what the volume shows when a fence begins
 	kept    map[scstore.Fence]bool  // the fence went on from the one before at the same host
@@ -37,7 +37,7 @@ func (c *counts) add(o counts) {
 
 // judge compares what guests were told and hosts showed with the log. Nobody writes any
 // more.
-func (l *ledger) judge() *judge {
+func (l *guestRecord) judge() *judge {
 	j := &judge{
 		l: l, st: meta.NewGroup(testGroup), begin: map[scstore.Fence]maybe{1: {}}, kept: map[scstore.Fence]bool{},
 		forks: map[scstore.Fence]fork{},

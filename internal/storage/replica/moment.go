@@ -24,8 +24,8 @@ import (
 // errNoMoment says that the seals have not met at one point. The next attempt follows soon.
 var errNoMoment = errors.New("a volume was written while the others were sealed")
 
-// moment seals the volumes of one VM. It has their tokens of sealing.
-type moment struct {
+// momentSeal seals the volumes of one VM. It has their tokens of sealing.
+type momentSeal struct {
 	set       *Set
 	members   []*Replica // ascending
 	unwritten []*Replica // those that need no new epoch
@@ -38,7 +38,7 @@ type moment struct {
 // sealMoment seals some volumes together in the background, unless one of them is busy. With always, it makes a new
 // moment even if none was written. It returns false if this host does not write all of them.
 func (s *Set) sealMoment(ids []scstore.VolumeID, always bool) bool {
-	m := &moment{set: s, always: always}
+	m := &momentSeal{set: s, always: always}
 	var all []*Replica
 	for _, id := range ids {
 		r, ok := s.lookup(id)
@@ -60,13 +60,13 @@ func (s *Set) sealMoment(ids []scstore.VolumeID, always bool) bool {
 	return true
 }
 
-func (m *moment) release() {
+func (m *momentSeal) release() {
 	for _, r := range m.members {
 		r.writer.sealing.unlock()
 	}
 }
 
-func (m *moment) run(ctx context.Context) {
+func (m *momentSeal) run(ctx context.Context) {
 	ops, err := m.seal(ctx)
 	if err != nil && !errors.Is(err, errNoMoment) && ctx.Err() == nil {
 		m.set.log.Warn("the disks of a VM can't be sealed together", "volume", m.members[0].id, "err", err)
@@ -83,7 +83,7 @@ func (m *moment) run(ctx context.Context) {
 }
 
 // seal seals the volumes that were written, and returns the operations that commit them. The last one records the moment.
-func (m *moment) seal(ctx context.Context) ([]meta.Op, error) {
+func (m *momentSeal) seal(ctx context.Context) ([]meta.Op, error) {
 	var written []*Replica
 	for _, r := range m.members {
 		if m.always || r.writer.hasOpenEpoch() {
@@ -116,7 +116,7 @@ func (m *moment) seal(ctx context.Context) ([]meta.Op, error) {
 }
 
 // sealOne seals one volume. Its mark waits for the other seals.
-func (m *moment) sealOne(ctx context.Context, r *Replica) error {
+func (m *momentSeal) sealOne(ctx context.Context, r *Replica) error {
 	met := false
 	_, _, err := r.writer.sealLocked(ctx, sealOptions{always: true, meet: func() {
 		if met { // the seal is repeated, with later writes
@@ -135,7 +135,7 @@ func (m *moment) sealOne(ctx context.Context, r *Replica) error {
 	return err
 }
 
-func (m *moment) operations() (ops []meta.Op, err error) {
+func (m *momentSeal) operations() (ops []meta.Op, err error) {
 	var record meta.SealMoment
 	for _, r := range m.members {
 		r.mu.Lock()

@@ -82,7 +82,7 @@ func (s *Set) openNewest(ctx context.Context, id scstore.VolumeID, begun time.Du
 	v, err := r.view()
 	h := r.here()
 	served := r.writer.device != nil || h.Role >= core.Owner
-	leftBehind := r.writer.device == nil && slices.Contains([]core.Role{core.InDoubt, core.Fenced, core.Keeper}, h.Role)
+	leftBehind := r.writer.device == nil && slices.Contains([]core.Role{core.InDoubt, core.Fenced, core.Branching}, h.Role)
 	r.mu.Unlock()
 	owner := v.Tenure.Holder
 	if !orCopy && leftBehind {

@@ -67,9 +67,9 @@ func (rec Recorder) seal(ctx context.Context, members []*Replica, previous map[s
 		sealed, common = members, false
 	}
 	defer rec.Set.reviewer.wakeUp()
-	m := &moment{set: rec.Set, members: sealed}
+	m := &momentSeal{set: rec.Set, members: sealed}
 	if out.Commits, err = m.seal(ctx); errors.Is(err, errNoMoment) { // a volume that was idle has got a write
-		m = &moment{set: rec.Set, members: sealed, always: true}
+		m = &momentSeal{set: rec.Set, members: sealed, always: true}
 		out.Commits, err = m.seal(ctx)
 	}
 	if errors.Is(err, errNoMoment) {

@@ -71,7 +71,7 @@ type Set struct {
 
 	o       Options
 	log     *slog.Logger
-	facts   *facts.Keeper
+	facts   *facts.Store
 	metrics *metrics
 	begun   time.Time
 	written writtenVolumes
@@ -96,7 +96,7 @@ type Set struct {
 	ownerHost  *owner.Host
 	deviceHost *device.Host
 	proposer   *propose.Proposer
-	leases     *lease.Keeper
+	leases     *lease.Sessions
 	stock      *stock.Stock
 	traces     trace.Folder
 	tally      propagate.Tally // of all volumes
@@ -148,7 +148,7 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	if err != nil {
 		return nil, fmt.Errorf("open replicas: %w", err)
 	}
-	s.facts = &facts.Keeper{Disk: o.Disk, Files: folder, Notes: o.Blocks, Logger: s.log, Equal: o.FilesEqual}
+	s.facts = &facts.Store{Disk: o.Disk, Files: folder, Notes: o.Blocks, Logger: s.log, Equal: o.FilesEqual}
 	s.unfiled.Interval = time.Minute
 	s.mover, s.ownerHost, s.deviceHost = s.newMover(), s.newOwnerHost(), s.newDeviceHost()
 	if err := s.load(ctx); err != nil {

@@ -67,7 +67,7 @@ func sealTogether(ctx context.Context, s *Set, members []*Replica) error {
 	}
 	for attempt := range maxMeetings {
 		// Volumes that nobody writes keep their positions, by which saved memory knows that they have not changed.
-		m := &moment{set: s, members: members, always: attempt > 0}
+		m := &momentSeal{set: s, members: members, always: attempt > 0}
 		if _, err := m.seal(ctx); !errors.Is(err, errNoMoment) {
 			return err
 		}

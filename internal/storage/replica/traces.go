@@ -20,10 +20,10 @@ const (
 
 func traceRequest(op byte, id scstore.VolumeID) []byte { return append([]byte{op}, id[:]...) }
 
-// traceKeeper implements device.Traces with this host's folder of traces, and with those of the other hosts that have a volume.
-type traceKeeper struct{ s *Set }
+// traceStore implements device.Traces with this host's folder of traces, and with those of the other hosts that have a volume.
+type traceStore struct{ s *Set }
 
-func (k traceKeeper) Boot(ctx context.Context, id scstore.VolumeID) trace.Trace {
+func (k traceStore) Boot(ctx context.Context, id scstore.VolumeID) trace.Trace {
 	if t := k.s.traces.Get(id); t != nil {
 		return t
 	}
@@ -34,17 +34,17 @@ func (k traceKeeper) Boot(ctx context.Context, id scstore.VolumeID) trace.Trace 
 	return t
 }
 
-func (k traceKeeper) SaveBoot(ctx context.Context, id scstore.VolumeID, t trace.Trace) {
+func (k traceStore) SaveBoot(ctx context.Context, id scstore.VolumeID, t trace.Trace) {
 	keepTrace(k.s, id, t)
 	k.s.askHolders(ctx, id, quicnet.KindTrace, append(traceRequest(putBoot, id), t.Encode()...))
 }
 
-func (k traceKeeper) Recent(ctx context.Context, id scstore.VolumeID) trace.Trace {
+func (k traceStore) Recent(ctx context.Context, id scstore.VolumeID) trace.Trace {
 	return k.ask(ctx, getRecent, id)
 }
 
 // ask returns the longest trace of the other holders.
-func (k traceKeeper) ask(ctx context.Context, op byte, id scstore.VolumeID) (longest trace.Trace) {
+func (k traceStore) ask(ctx context.Context, op byte, id scstore.VolumeID) (longest trace.Trace) {
 	for _, b := range k.s.askHolders(ctx, id, quicnet.KindTrace, traceRequest(op, id)) {
 		if t, err := trace.Parse(b); err == nil && len(t) > len(longest) {
 			longest = t

@@ -80,7 +80,7 @@ func (t *Tally) free(snapshot string, bytes int64, later bool) {
 }
 
 // sum returns the snapshots in the order of their moments, and the keepers before each moment and after the last.
-func (k Keepers) sum(moments []block.Moment) (names []string, sums []before) {
+func (k Keepers) sum(moments []block.Generation) (names []string, sums []before) {
 	sums = make([]before, len(moments)+1)
 	for i, m := range moments {
 		next := sums[i]

@@ -14,7 +14,7 @@ func TestTally_CountsEachByteForItsStrongestKeeper(t *testing.T) {
 	both := names{one: {"a"}, two: {"b"}}
 	for name, c := range map[string]struct {
 		keepers  Keepers
-		second   block.Moment // without its mark
+		second   block.Generation // without its mark
 		backfill bool
 		want     Tally
 	}{
@@ -23,9 +23,9 @@ func TestTally_CountsEachByteForItsStrongestKeeper(t *testing.T) {
 		"equal snapshots":     {keepers: Keepers{Snapshots: names{one: {"a", "b"}}}, want: Tally{1000, 11, 0, 100, nil}},
 		"a mark for a copy":   {keepers: Keepers{Snapshots: names{one: {"a"}}}, want: Tally{1000, 11, 0, 100, map[string]Freed{"a": {1, 10}}}},
 		"the owner's newest":  {keepers: Keepers{Snapshots: names{one: {"a"}}, Yields: two}, want: Tally{1000, 11, 0, 100, map[string]Freed{"a": {11, 0}}}},
-		"a reader":            {keepers: Keepers{Snapshots: both}, second: block.Moment{Readers: 1}, want: Tally{1000, 111, 0, 0, map[string]Freed{"a": {1, 0}, "b": {0, 100}}}},
+		"a reader":            {keepers: Keepers{Snapshots: both}, second: block.Generation{Readers: 1}, want: Tally{1000, 111, 0, 0, map[string]Freed{"a": {1, 0}, "b": {0, 100}}}},
 		"a copy that is late": {keepers: Keepers{Snapshots: both, Needed: map[scstore.Position]bool{one: true}}, want: Tally{1000, 111, 0, 0, map[string]Freed{"a": {0, 1}, "b": {100, 0}}}},
-		"a clone here":        {keepers: Keepers{Snapshots: names{one: {"a"}}}, second: block.Moment{Clones: 1}, want: Tally{1000, 111, 0, 0, map[string]Freed{"a": {1, 0}}}},
+		"a clone here":        {keepers: Keepers{Snapshots: names{one: {"a"}}}, second: block.Generation{Clones: 1}, want: Tally{1000, 111, 0, 0, map[string]Freed{"a": {1, 0}}}},
 		"a clone elsewhere":   {keepers: Keepers{Snapshots: both, Bases: map[scstore.Position]bool{two: true}}, want: Tally{1000, 111, 0, 0, map[string]Freed{"a": {1, 0}}}},
 		"a restore point":     {keepers: Keepers{Snapshots: names{one: {"a"}}, Points: map[scstore.Position]bool{two: true}}, want: Tally{1000, 11, 100, 0, map[string]Freed{"a": {1, 10}}}},
 		"a backfill":          {keepers: Keepers{Snapshots: both}, backfill: true, want: Tally{0, 1111, 0, 0, map[string]Freed{"a": {1, 0}, "b": {1100, 0}}}},
@@ -33,7 +33,7 @@ func TestTally_CountsEachByteForItsStrongestKeeper(t *testing.T) {
 		c.second.Tags = []scstore.Tag{scstore.PositionTag(scstore.TagSealed, two)}
 		var got Tally
 		got.Add(block.Holdings{
-			Moments: []block.Moment{{Tags: []scstore.Tag{scstore.PositionTag(scstore.TagSealed, one)}}, c.second},
+			Moments: []block.Generation{{Tags: []scstore.Tag{scstore.PositionTag(scstore.TagSealed, one)}}, c.second},
 			Parts:   []block.Holding{{From: 0, To: 1, Bytes: 1}, {From: 0, To: 2, Bytes: 10}, {From: 1, To: 2, Bytes: 100}, {From: 1, To: 2, Head: true, Bytes: 1000}},
 		}, c.keepers, !c.backfill)
 		if !reflect.DeepEqual(got, c.want) {

@@ -22,20 +22,20 @@
 //	source    it writes the volume, and hands it over        the draining mark; a cancelled hand-off
 //	in doubt  RELEASE or the entry may have been sent        the log's decision, and nothing else
 //	fenced    its fence was revoked for an unknown reason    a fork or a hand-off in the log
-//	keeper    it keeps writes under a lost fence             a branch with them; no promote needs them
+//	branching it keeps writes under a lost fence             a branch with them; no promote needs them
 //	doubtful  its facts are not reliable                     an applied state that proves enough
 //
-//	absent   → making, copy, target, learner, owner
-//	making   → owner, copy (an image), absent
-//	copy     → target, learner, owner, keeper (after a recovery), absent
-//	target   → owner, learner, copy, absent
-//	learner  → owner, target, copy, absent
-//	owner    → source, fenced, keeper, copy, absent
-//	source   → in doubt, owner, fenced, keeper, copy, absent
-//	in doubt → copy, owner, fenced, keeper, absent
-//	fenced   → keeper, copy, owner, absent
-//	keeper   → copy, absent
-//	doubtful → keeper, copy, absent; and every role → doubtful
+//	absent    → making, copy, target, learner, owner
+//	making    → owner, copy (an image), absent
+//	copy      → target, learner, owner, branching (after a recovery), absent
+//	target    → owner, learner, copy, absent
+//	learner   → owner, target, copy, absent
+//	owner     → source, fenced, branching, copy, absent
+//	source    → in doubt, owner, fenced, branching, copy, absent
+//	in doubt  → copy, owner, fenced, branching, absent
+//	fenced    → branching, copy, owner, absent
+//	branching → copy, absent
+//	doubtful  → branching, copy, absent; and every role → doubtful
 //
 // A copy that jumps to another position stays a copy. An owner that rolls back stays an owner.
 package core

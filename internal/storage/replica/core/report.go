@@ -44,7 +44,7 @@ func UnreportedMap(v *View, h *Here) []meta.AckItem {
 
 // Lost returns a position that this host lacks although the log says that it has it, zero for none.
 // The log has to be corrected, so that no host relies on it. Only copies are checked: owners, hosts
-// in a hand-off and keepers have their positions as long as their facts are reliable.
+// in a hand-off and branching hosts have their positions as long as their facts are reliable.
 func Lost(v *View, h *Here) scstore.Position {
 	if !v.Current() || h.Fence != 0 || h.Role == InDoubt || h.Role == Source || h.Role == Target || len(h.Left) > 0 {
 		return scstore.Position{}

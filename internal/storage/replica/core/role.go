@@ -12,39 +12,39 @@ type Role uint8
 
 // The roles.
 const (
-	Absent   Role = iota // the host has nothing of the volume
-	Making               // it creates the volume, and the log may not have a record of it yet
-	Copy                 // it follows the owner, with all data or with a map
-	Target               // the owner hands the volume over to it
-	Learner              // it owns the volume by the log, and fetches the map before it serves
-	Owner                // it writes the volume
-	Source               // it writes the volume, and hands it over
-	InDoubt              // RELEASE or the entry may have been sent: requests wait until the log has decided
-	Fenced               // it wrote the volume, and refuses data until the log shows why its fence was revoked
-	Keeper               // it keeps its writes under a lost fence until they are a branch
-	Doubtful             // its facts are not reliable
+	Absent    Role = iota // the host has nothing of the volume
+	Making                // it creates the volume, and the log may not have a record of it yet
+	Copy                  // it follows the owner, with all data or with a map
+	Target                // the owner hands the volume over to it
+	Learner               // it owns the volume by the log, and fetches the map before it serves
+	Owner                 // it writes the volume
+	Source                // it writes the volume, and hands it over
+	InDoubt               // RELEASE or the entry may have been sent: requests wait until the log has decided
+	Fenced                // it wrote the volume, and refuses data until the log shows why its fence was revoked
+	Branching             // it keeps its writes under a lost fence until they are a branch
+	Doubtful              // its facts are not reliable
 )
 
 const roles = int(Doubtful) + 1
 
 // String names the role.
 func (r Role) String() string {
-	return [roles]string{"absent", "making", "copy", "target", "learner", "owner", "source", "in doubt", "fenced", "keeper", "doubtful"}[r]
+	return [roles]string{"absent", "making", "copy", "target", "learner", "owner", "source", "in doubt", "fenced", "branching", "doubtful"}[r]
 }
 
 // becomes holds the transitions of the package comment.
 var becomes = [roles][]Role{
-	Absent:   {Making, Copy, Target, Learner, Owner},
-	Making:   {Absent, Copy, Owner},
-	Copy:     {Absent, Target, Learner, Owner, Keeper},
-	Target:   {Absent, Copy, Learner, Owner},
-	Learner:  {Absent, Copy, Target, Owner},
-	Owner:    {Absent, Copy, Source, Fenced, Keeper},
-	Source:   {Absent, Copy, Owner, InDoubt, Fenced, Keeper},
-	InDoubt:  {Absent, Copy, Owner, Fenced, Keeper},
-	Fenced:   {Absent, Copy, Owner, Keeper},
-	Keeper:   {Absent, Copy},
-	Doubtful: {Absent, Copy, Keeper},
+	Absent:    {Making, Copy, Target, Learner, Owner},
+	Making:    {Absent, Copy, Owner},
+	Copy:      {Absent, Target, Learner, Owner, Branching},
+	Target:    {Absent, Copy, Learner, Owner},
+	Learner:   {Absent, Copy, Target, Owner},
+	Owner:     {Absent, Copy, Source, Fenced, Branching},
+	Source:    {Absent, Copy, Owner, InDoubt, Fenced, Branching},
+	InDoubt:   {Absent, Copy, Owner, Fenced, Branching},
+	Fenced:    {Absent, Copy, Owner, Branching},
+	Branching: {Absent, Copy},
+	Doubtful:  {Absent, Copy, Branching},
 }
 
 // MayBecome reports whether a role may follow this one. Doubtful may follow every role.
@@ -80,7 +80,7 @@ func RoleOf(f *Facts, d Doing) Role {
 	case f.Fence != 0:
 		return Owner
 	case len(f.Left) > 0:
-		return Keeper
+		return Branching
 	case d.Target:
 		return Target
 	case d.Learning != 0:
@@ -192,7 +192,7 @@ func Next(v *View, h *Here) Step {
 			return Stay
 		}
 	case Absent, Making, Copy, Learner:
-	case Target, Source, InDoubt, Keeper, Doubtful: // the hand-off, or the branch, comes first
+	case Target, Source, InDoubt, Branching, Doubtful: // the hand-off, or the branch, comes first
 		return Stay
 	}
 	known := v.Current() || h.Table || h.ID == v.ID

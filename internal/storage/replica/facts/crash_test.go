@@ -38,7 +38,7 @@ func TestKeeper_NoCrashMakesFactsDoubtful(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 1))
 		d, log, want := crashdisk.New(crashdisk.Options{Seed: seed}), notes{}, map[scstore.VolumeID]core.Facts{}
 		for range 6 {
-			k := Keeper{Disk: "A", Files: d, Notes: log, Logger: slog.New(slog.DiscardHandler)}
+			k := Store{Disk: "A", Files: d, Notes: log, Logger: slog.New(slog.DiscardHandler)}
 			got, err := k.Recall(t.Context())
 			if err != nil {
 				t.Fatalf("seed %d: %v", seed, err)
@@ -92,7 +92,7 @@ func (brokenDisk) Create(string) (disk.File, error) { return nil, scstore.ErrNoS
 // that it is old, and would believe it once the note is damaged.
 func TestSave_LeavesNoOldFile(t *testing.T) {
 	dir, log := crashdisk.New(crashdisk.Options{Seed: 1}), notes{}
-	k := Keeper{Disk: "A", Files: dir, Notes: log, Logger: slog.New(slog.DiscardHandler), Equal: true}
+	k := Store{Disk: "A", Files: dir, Notes: log, Logger: slog.New(slog.DiscardHandler), Equal: true}
 	f := core.Facts{ID: scstore.VolumeID{1}, Disk: "A"}
 	if err := k.Save(&f); err != nil {
 		t.Fatal(err)

@@ -11,9 +11,9 @@ import (
 	"scstore/internal/storage/replica/core"
 )
 
-// sealedAt is the usual moment, at which the copy is a member and everything up to epoch 5 is done.
-func sealedAt(sealed, committed scstore.Epoch) moment {
-	return moment{sealed: sealed, committed: committed, reported: 5, stored: 5, member: true}
+// sealedAt is the usual situation, in which the copy is a member and everything up to epoch 5 is done.
+func sealedAt(sealed, committed scstore.Epoch) situation {
+	return situation{sealed: sealed, committed: committed, reported: 5, stored: 5, member: true}
 }
 
 func TestOwner_AConfirmationCountsOnlyOnceItsEpochIsCommitted(t *testing.T) {
@@ -79,7 +79,7 @@ func TestOwner_SendsNothingThatItsFactsDoNotHave(t *testing.T) {
 }
 
 func TestOwner_WaitsForTheFirstCopyOfANewVolumeAsForAMember(t *testing.T) {
-	state := moment{sealed: 1, committed: 1, reported: 1}.owner()
+	state := situation{sealed: 1, committed: 1, reported: 1}.owner()
 	state.Here.Awaited, state.View.Replicas = []meta.SiteID{"b"}, state.View.Replicas[:1]
 	missed := FirstCopiesMissed{Sites: []meta.SiteID{"b"}, Waited: 3 * time.Second}
 	play(t, []step{
@@ -91,7 +91,7 @@ func TestOwner_WaitsForTheFirstCopyOfANewVolumeAsForAMember(t *testing.T) {
 }
 
 func TestOwner_SealsByTimeOnlyForCopiesThatCanFollow(t *testing.T) {
-	written := func(m moment, change func(*OwnerState)) Reviewed {
+	written := func(m situation, change func(*OwnerState)) Reviewed {
 		s := m.owner()
 		s.Written, s.Here.Waits, s.View.Placement.Mode = true, false, meta.ModeAsync
 		change(&s)
@@ -107,7 +107,7 @@ func TestOwner_SealsByTimeOnlyForCopiesThatCanFollow(t *testing.T) {
 		"no other host has a copy":    {written(sealedAt(5, 5), func(s *OwnerState) { s.View.Placement = meta.Placement{} }), false},
 		"the log takes no more":       {written(sealedAt(5+MaxPending, 5), func(*OwnerState) {}), false},
 		"a member is too far behind":  {written(sealedAt(5+meta.MaxRecent/2, 5+meta.MaxRecent/2), func(*OwnerState) {}), false},
-		"a hand-off seals on its own": {written(moment{sealed: 5, committed: 5, reported: 5, handingOver: true}, func(*OwnerState) {}), false},
+		"a hand-off seals on its own": {written(situation{sealed: 5, committed: 5, reported: 5, handingOver: true}, func(*OwnerState) {}), false},
 	} {
 		actions := NewOwner(options).Step(1500*ms, c.event)
 		if got := slices.ContainsFunc(actions, func(a Action) bool { return same(a, SealByTime{}) }); got != c.want {
@@ -141,7 +141,7 @@ func TestCopy_PinsWhatItReadsFromOtherHostsUntilTheReaderHasGone(t *testing.T) {
 
 func TestCopy_LeavesOnlyAfterTheLogHasReleasedIt(t *testing.T) {
 	unplaced := func(change func(*CopyState)) CopyReviewed {
-		s := moment{committed: 5, reported: 5, stored: 5}.copy()
+		s := situation{committed: 5, reported: 5, stored: 5}.copy()
 		s.View.Placement.Sites, s.View.Choices, s.View.Releasable = []meta.SiteID{"c"}, nil, true
 		change(&s)
 		return CopyReviewed{s}
@@ -164,7 +164,7 @@ func TestCopy_IsIdleOnlyWithoutAnythingToWaitFor(t *testing.T) {
 	}{
 		"it has the head":        {func(*CopyState) {}, true},
 		"it is behind":           {func(s *CopyState) { *s = sealedAt(6, 6).copy() }, false},
-		"it has not reported":    {func(s *CopyState) { *s = moment{committed: 6, reported: 5, stored: 6}.copy() }, false},
+		"it has not reported":    {func(s *CopyState) { *s = situation{committed: 6, reported: 5, stored: 6}.copy() }, false},
 		"its facts are unsaved":  {func(s *CopyState) { s.Unsaved = true }, false},
 		"it has borrowed":        {func(s *CopyState) { s.Borrows = true }, false},
 		"the host lacks space":   {func(s *CopyState) { s.Pressure.Spare = true }, false},
@@ -180,7 +180,7 @@ func TestCopy_IsIdleOnlyWithoutAnythingToWaitFor(t *testing.T) {
 }
 
 func TestMachines_ChangeNothingThatTheirHostOwns(t *testing.T) {
-	revoked := moment{sealed: 6, committed: 5, reported: 5, stored: 6, member: true, revoked: true}
+	revoked := situation{sealed: 6, committed: 5, reported: 5, stored: 6, member: true, revoked: true}
 	stored := revoked.copy()
 	NewCopy(options).Step(0, CopyReviewed{stored})
 	if want := revoked.copy(); !reflect.DeepEqual(stored.Here, want.Here) || !reflect.DeepEqual(stored.View, want.View) {

@@ -26,7 +26,7 @@ func sites(list string) (all []meta.SiteID) {
 // mirrored is the view of disk a1, which owns a volume with mode sync at 1.5. A copy is its disk and its epoch, then s
 // if flushes wait for it, and u if it is unreliable.
 func mirrored(placed, inSync, held string) core.View {
-	v := *moment{committed: 5}.view("a1")
+	v := *situation{committed: 5}.view("a1")
 	v.Tenure.Fence, v.Replicas = 2, nil
 	v.Placement, v.InSync = meta.Placement{Mode: meta.ModeSync, Sites: sites(placed)}, sites(inSync)
 	for c := range strings.FieldsSeq("a1:5 " + held) {

@@ -10,12 +10,12 @@ import (
 )
 
 // In these tables, host a1 owns a volume with mode sync under fence 1, and host b1 at another site has its copy. An event goes to the
-// machine that takes its type: those of an owner go to a1, and those of a copy go to b1. moment_test.go builds the states.
+// machine that takes its type: those of an owner go to a1, and those of a copy go to b1. situation_test.go builds the states.
 
 func TestProtocol_OneFlush(t *testing.T) {
-	idle := moment{sealed: 5, committed: 5, reported: 5, stored: 5, member: true}
-	sealed := moment{sealed: 6, committed: 5, reported: 5, stored: 5, member: true}
-	committed := moment{sealed: 6, committed: 6, reported: 5, stored: 6, member: true}
+	idle := situation{sealed: 5, committed: 5, reported: 5, stored: 5, member: true}
+	sealed := situation{sealed: 6, committed: 5, reported: 5, stored: 5, member: true}
+	committed := situation{sealed: 6, committed: 6, reported: 5, stored: 6, member: true}
 	play(t, []step{
 		{0, "The owner sees that the copy is in the in-sync set.",
 			Reviewed{idle.owner()}, do{MemberJoined{mirror}}},
@@ -37,10 +37,10 @@ func TestProtocol_OneFlush(t *testing.T) {
 }
 
 func TestProtocol_OneLateCopy(t *testing.T) {
-	idle := moment{sealed: 5, committed: 5, reported: 5, member: true}
-	sealed := moment{sealed: 6, committed: 5, reported: 5, member: true}
-	committed := moment{sealed: 6, committed: 6, reported: 5, member: true}
-	left := moment{sealed: 6, committed: 6, reported: 5}
+	idle := situation{sealed: 5, committed: 5, reported: 5, member: true}
+	sealed := situation{sealed: 6, committed: 5, reported: 5, member: true}
+	committed := situation{sealed: 6, committed: 6, reported: 5, member: true}
+	left := situation{sealed: 6, committed: 6, reported: 5}
 	late := MemberLeft{Mirror: mirror, Reason: "it has not confirmed position 1.6 within 3s"}
 	play(t, []step{
 		{0, "The copy is in the in-sync set.",
@@ -63,11 +63,11 @@ func TestProtocol_OneLateCopy(t *testing.T) {
 }
 
 func TestProtocol_OneRejoiningCopy(t *testing.T) {
-	behind := moment{sealed: 9, committed: 9, reported: 5, stored: 5}
-	pinned := moment{sealed: 9, committed: 9, reported: 5, stored: 5, pinned: 9}
-	fetched := moment{sealed: 9, committed: 9, reported: 5, stored: 9, pinned: 9}
-	reported := moment{sealed: 9, committed: 9, reported: 9, stored: 9, pinned: 9}
-	joined := moment{sealed: 9, committed: 9, reported: 9, stored: 9, member: true}
+	behind := situation{sealed: 9, committed: 9, reported: 5, stored: 5}
+	pinned := situation{sealed: 9, committed: 9, reported: 5, stored: 5, pinned: 9}
+	fetched := situation{sealed: 9, committed: 9, reported: 5, stored: 9, pinned: 9}
+	reported := situation{sealed: 9, committed: 9, reported: 9, stored: 9, pinned: 9}
+	joined := situation{sealed: 9, committed: 9, reported: 9, stored: 9, member: true}
 	pin := core.NewPin("b1", volume, at(9), meta.PinJump)
 	probe := Push{Mirror: mirror, Disk: "b1", Fence: 1, To: at(9), Probe: true}
 	play(t, []step{
@@ -99,9 +99,9 @@ func TestProtocol_OneRejoiningCopy(t *testing.T) {
 }
 
 func TestProtocol_OneHandOff(t *testing.T) {
-	idle := moment{sealed: 5, committed: 5, reported: 5, stored: 5, member: true}
-	last := moment{sealed: 6, committed: 5, reported: 5, stored: 5, member: true, handingOver: true}
-	inDoubt := moment{sealed: 6, committed: 5, reported: 5, stored: 6, member: true, handingOver: true, draining: true}
+	idle := situation{sealed: 5, committed: 5, reported: 5, stored: 5, member: true}
+	last := situation{sealed: 6, committed: 5, reported: 5, stored: 5, member: true, handingOver: true}
+	inDoubt := situation{sealed: 6, committed: 5, reported: 5, stored: 6, member: true, handingOver: true, draining: true}
 	play(t, []step{
 		{0, "The copy is in the in-sync set. Its host is the target of a hand-off.",
 			Reviewed{idle.owner()}, do{MemberJoined{mirror}}},
@@ -123,9 +123,9 @@ func TestProtocol_OneHandOff(t *testing.T) {
 }
 
 func TestProtocol_OneTakeover(t *testing.T) {
-	idle := moment{sealed: 5, committed: 5, reported: 5, stored: 5, member: true}
-	sealed := moment{sealed: 6, committed: 5, reported: 5, stored: 6, member: true}
-	revoked := moment{sealed: 6, committed: 5, reported: 5, stored: 6, member: true, revoked: true}
+	idle := situation{sealed: 5, committed: 5, reported: 5, stored: 5, member: true}
+	sealed := situation{sealed: 6, committed: 5, reported: 5, stored: 6, member: true}
+	revoked := situation{sealed: 6, committed: 5, reported: 5, stored: 6, member: true, revoked: true}
 	play(t, []step{
 		{0, "The copy is in the in-sync set.",
 			Reviewed{idle.owner()}, do{MemberJoined{mirror}}},

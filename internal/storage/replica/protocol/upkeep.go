@@ -151,7 +151,7 @@ func (c *Copy) settled(s *CopyState) bool {
 	}
 	head := v.Record.Head
 	switch h.Role {
-	case core.Target, core.Source, core.InDoubt, core.Keeper:
+	case core.Target, core.Source, core.InDoubt, core.Branching:
 		return false
 	case core.Owner, core.Fenced:
 		return h.Head == none || h.IsComplete(h.Head)

@@ -1,12 +1,12 @@
 // Package budget manages the disk space of one host. It reserves space for work that was accepted, asks package plan
 // what has to go, and has the holders of these data carry that out.
 //
-//	gauge    measures the free space
-//	ledger   has the reservations
-//	relief   plans for one need, and carries the steps out
-//	work     admits commands and copies
-//	watch    reacts to the writes of guests
-//	outlook  tells other hosts how much this one can take
+//	gauge         measures the free space
+//	reservations  have the space that running work may still take
+//	relief        plans for one need, and carries the steps out
+//	work          admits commands and copies
+//	watch         reacts to the writes of guests
+//	outlook       tells other hosts how much this one can take
 //
 // No timer drives it. A round begins when something was stored or refused, so a disk that other programs fill costs
 // no data until this host needs the space.
@@ -79,15 +79,15 @@ type Options struct {
 
 // Budget is the space of one host.
 type Budget struct {
-	o          Options
-	gauge      gauge
-	ledger     ledger
-	watch      watch
-	outlook    outlook
-	turn       *semaphore.Weighted // is held while a plan is made and carried out
-	counting   singleflight.Group  // lets the parallel writes of copies share one count
-	leftByWork atomic.Int64        // the free space after the last work that has made it scarce, or 0 (I4)
-	refusals   pace                // of the plans for copies that do not fit
+	o            Options
+	gauge        gauge
+	reservations reservations
+	watch        watch
+	outlook      outlook
+	turn         *semaphore.Weighted // is held while a plan is made and carried out
+	counting     singleflight.Group  // lets the parallel writes of copies share one count
+	leftByWork   atomic.Int64        // the free space after the last work that has made it scarce, or 0 (I4)
+	refusals     pace                // of the plans for copies that do not fit
 }
 
 // New returns the budget of a host. The caller runs Serve.
@@ -106,10 +106,10 @@ func (b *Budget) SetHolders(holders []Holder) { b.o.Holders = holders }
 func (b *Budget) Unreserved() plan.Disk { return b.gauge.recent().Without(b.ReservedBytes()) }
 
 // ReservedBytes returns the space that accepted work still needs.
-func (b *Budget) ReservedBytes() int64 { return b.ledger.reservedBeside(nil) }
+func (b *Budget) ReservedBytes() int64 { return b.reservations.reservedBeside(nil) }
 
 // Admitted reports whether work that is known to fit has space left for a volume.
-func (b *Budget) Admitted(id scstore.VolumeID) bool { return b.ledger.admitted(id) }
+func (b *Budget) Admitted(id scstore.VolumeID) bool { return b.reservations.admitted(id) }
 
 // Ample reports whether more blocks of a volume are reserved, or at least leave the headroom alone.
 func (b *Budget) Ample(id scstore.VolumeID) bool {
@@ -134,8 +134,8 @@ func (b *Budget) RestoreHeadroom() { b.watch.wakeForCaches() }
 // HasRoom reports whether a copy or a command may store more blocks of a volume.
 func (b *Budget) HasRoom(id scstore.VolumeID) bool {
 	disk := b.gauge.recent()
-	room := disk.ForWork() - b.ledger.reservedBeside(Sizes{id: 0})
-	if b.ledger.admitted(id) { // an imprecise measurement must not stop it just before its end
+	room := disk.ForWork() - b.reservations.reservedBeside(Sizes{id: 0})
+	if b.reservations.admitted(id) { // an imprecise measurement must not stop it just before its end
 		room = disk.ForWork() + disk.GuestReserve()/2
 	}
 	return room > 0
@@ -170,7 +170,7 @@ func (b *Budget) Fetched(id scstore.VolumeID, bytes int64) {
 // count records stored bytes, and reports whether the host has to restore its headroom.
 func (b *Budget) count(id scstore.VolumeID, bytes int64) bool {
 	due := b.gauge.add(bytes) // first, so that the bytes never count as free
-	tentative := b.ledger.spend(id, bytes)
+	tentative := b.reservations.spend(id, bytes)
 	return due && b.gauge.measure().Headroom().Bytes > 0 && !tentative
 }
 

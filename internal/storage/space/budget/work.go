@@ -52,21 +52,21 @@ func (b *Budget) Reserve(ctx context.Context, q Request) (*Work, error) {
 // Begin begins work on a volume whose size is not known yet. The caller calls End.
 func (b *Budget) Begin(id scstore.VolumeID) *Work {
 	w := &Work{b}
-	b.ledger.enter(w, Sizes{id: 0}, 0, false)
+	b.reservations.enter(w, Sizes{id: 0}, 0, false)
 	return w
 }
 
 // Part returns a part of admitted work, which keeps its space until its own End.
 func (w *Work) Part(sizes Sizes) *Work {
 	part := &Work{w.b}
-	w.b.ledger.enter(part, sizes, math.MaxInt64, true)
+	w.b.reservations.enter(part, sizes, math.MaxInt64, true)
 	return part
 }
 
 // End returns the rest of the reservation. Work that has failed deletes its blocks first. w may be nil.
 func (w *Work) End() {
 	if w != nil {
-		w.b.ledger.remove(w)
+		w.b.reservations.remove(w)
 	}
 }
 
@@ -92,7 +92,7 @@ func (b *Budget) tolerateScarcity() {
 
 // Expect reserves what the work knows so far that it will store, if that is free. It gives nothing up.
 func (w *Work) Expect(sizes Sizes) {
-	w.b.ledger.enter(w, sizes, w.b.gauge.recent().ForWork(), false)
+	w.b.reservations.enter(w, sizes, w.b.gauge.recent().ForWork(), false)
 }
 
 // Reserve reserves the space of a request, instead of what the work has reserved before. It gives up what has to go for
@@ -109,7 +109,7 @@ func (w *Work) reserve(ctx context.Context, q Request) error {
 	b := w.b
 	shortage := b.needOf(q, b.gauge.measure())
 	switch {
-	case q.DryRun && shortage.Bytes <= 0, !q.DryRun && b.ledger.enter(w, q.Sizes, b.gauge.recent().ForWork(), q.MoreBytes == 0):
+	case q.DryRun && shortage.Bytes <= 0, !q.DryRun && b.reservations.enter(w, q.Sizes, b.gauge.recent().ForWork(), q.MoreBytes == 0):
 		return nil
 	case q.Unattended && !b.refusals.allows():
 		return &ShortError{q.Sizes.Bytes(), max(shortage.LeastBytes, 1)}
@@ -124,7 +124,7 @@ func (w *Work) reserve(ctx context.Context, q Request) error {
 	r.answers = true
 	p := r.decide(ctx)
 	if p.MissingBytes == 0 && !q.DryRun {
-		b.ledger.enter(w, q.Sizes, math.MaxInt64, false) // first, so that no other work takes what is freed
+		b.reservations.enter(w, q.Sizes, math.MaxInt64, false) // first, so that no other work takes what is freed
 		p = r.carryOut(ctx, p)
 	}
 	switch {
@@ -134,7 +134,7 @@ func (w *Work) reserve(ctx context.Context, q Request) error {
 		b.refusals.spent(r.counting)
 		return &ShortError{q.Sizes.Bytes() + q.MoreBytes, p.MissingBytes}
 	case !q.DryRun:
-		b.ledger.enter(w, q.Sizes, math.MaxInt64, q.MoreBytes == 0)
+		b.reservations.enter(w, q.Sizes, math.MaxInt64, q.MoreBytes == 0)
 	}
 	return nil
 }
@@ -144,7 +144,7 @@ func (b *Budget) needOf(q Request, disk plan.Disk) plan.Need {
 	if q.Sizes.Bytes() == 0 {
 		return plan.Need{}
 	}
-	lacks := withOverhead(q.Sizes.Bytes()) + b.ledger.reservedBeside(q.Sizes) - disk.ForWork()
+	lacks := withOverhead(q.Sizes.Bytes()) + b.reservations.reservedBeside(q.Sizes) - disk.ForWork()
 	return plan.Need{Purpose: q.Purpose, Bytes: lacks, LeastBytes: lacks + withOverhead(q.MoreBytes), Uses: slices.Collect(maps.Keys(q.Sizes))}
 }
 
@@ -189,9 +189,9 @@ func everything(purpose plan.Purpose) func(plan.Disk) plan.Need {
 // scarcity returns the need of a scarce disk. Tentative work may end between a measurement and the call, so the most
 // that it was seen to have stored counts (I2).
 func (b *Budget) scarcity() func(plan.Disk) plan.Need {
-	tentative := b.ledger.tentative()
+	tentative := b.reservations.tentative()
 	return func(disk plan.Disk) plan.Need {
-		tentative = max(tentative, b.ledger.tentative())
+		tentative = max(tentative, b.reservations.tentative())
 		left := b.leftByWork.Load()
 		if disk.Without(b.ReservedBytes()).Headroom().Bytes == 0 || disk.FreeBytes+tentative < left/2 {
 			b.leftByWork.CompareAndSwap(left, 0)

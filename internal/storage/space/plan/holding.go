@@ -24,7 +24,7 @@ const (
 // Irreplaceable reports whether no host can fetch or compute the data again.
 func (k Kind) Irreplaceable() bool { return k == Trash || k >= UndoPoint }
 
-// keeper returns the kind that stands for k in Moment.Keepers.
+// keeper returns the kind that stands for k in Version.Keepers.
 func (k Kind) keeper() Kind {
 	if k >= UndoPoint {
 		return RestorePoint
@@ -61,18 +61,18 @@ type Holding struct {
 
 // Table is the stored data of a volume. A volume with a backfill has two.
 type Table struct {
-	Volume  scstore.VolumeID
-	Moments []Moment // the oldest first
-	Parts   []Part
+	Volume   scstore.VolumeID
+	Versions []Version // the oldest first
+	Parts    []Part
 }
 
-// Moment is an earlier content of a table.
-type Moment struct {
+// Version is an earlier content of a table.
+type Version struct {
 	At      scstore.Position
 	Keepers []Kind // at least one; RestorePoint stands for all kinds of restore points
 }
 
-// Part is the data that exactly Moments[From:To] show.
+// Part is the data that exactly Versions[From:To] show.
 type Part struct {
 	From, To int
 	Live     bool // the present content shows them too

@@ -31,12 +31,12 @@ func (h *host) stores(bytes int64, keepers ...plan.Key) scstore.VolumeID {
 	t := plan.Table{Volume: scstore.VolumeID{byte(len(h.Tables) + 1)}}
 	for i, key := range keepers {
 		ref := plan.Ref{Volume: t.Volume, At: scstore.Position{Fence: 1, Epoch: scstore.Epoch(i + 1)}}
-		t.Moments = append(t.Moments, plan.Moment{At: ref.At, Keepers: []plan.Kind{key.Kind}})
+		t.Versions = append(t.Versions, plan.Version{At: ref.At, Keepers: []plan.Kind{key.Kind}})
 		switch one := h.holding(key); {
 		case key.Kind == plan.Trash, key.Kind == plan.Cache:
 			one.Deletes = append(one.Deletes, plan.Ref{Volume: t.Volume})
 		case key.Kind >= plan.UndoPoint:
-			t.Moments[i].Keepers[0] = plan.RestorePoint
+			t.Versions[i].Keepers[0] = plan.RestorePoint
 			fallthrough
 		default:
 			one.Keeps = append(one.Keeps, ref)

@@ -58,7 +58,7 @@ func rankTable(t Table, keeps map[claim][]int, deletes map[Ref]int) rankedTable 
 	}
 	ranked, whole := rankedTable{Table: t}, deletedBy(scstore.Position{})
 	deleted := whole
-	for _, m := range t.Moments {
+	for _, m := range t.Versions {
 		var ranks []int
 		for _, kind := range m.Keepers {
 			holders := keeps[claim{Ref{t.Volume, m.At}, kind}]
@@ -106,7 +106,7 @@ func (r ranking) shares() []share {
 }
 
 func (t rankedTable) addTo(shares []share) {
-	ended := make([]bool, len(t.Moments))
+	ended := make([]bool, len(t.Versions))
 	for _, p := range t.Parts {
 		rank := t.unkept(p)
 		if deleted := t.deleted[p.From]; deleted != never && deleted <= rank {
@@ -119,7 +119,7 @@ func (t rankedTable) addTo(shares []share) {
 			}
 		}
 	}
-	for i, m := range t.Moments {
+	for i, m := range t.Versions {
 		if !ended[i] {
 			continue
 		}
@@ -139,10 +139,10 @@ func (r ranking) shownBytes(h Holding) (sum int64) {
 			continue
 		}
 		counted[ref.Volume] = true
-		kept := func(m Moment) bool { return slices.Contains(h.Keeps, Ref{ref.Volume, m.At}) }
+		kept := func(m Version) bool { return slices.Contains(h.Keeps, Ref{ref.Volume, m.At}) }
 		for _, t := range r.tables[ref.Volume] {
 			for _, p := range t.Parts {
-				if t.unkept(p) != never && slices.ContainsFunc(t.Moments[p.From:p.To], kept) {
+				if t.unkept(p) != never && slices.ContainsFunc(t.Versions[p.From:p.To], kept) {
 					sum += p.Bytes
 				}
 			}

@@ -11,19 +11,19 @@ import (
 	"scstore"
 )
 
-// keeper is a dedicated thread that starts processes in the namespace that it entered. They
+// starter is a dedicated thread that starts processes in the namespace that it entered. They
 // are killed when it ends. A thread that Go's scheduler manages cannot do this: it may run
 // another goroutine next, and the kernel sends the signal of PR_SET_PDEATHSIG when the
 // thread that started the child ends.
-type keeper struct {
+type starter struct {
 	calls chan func()
 	quit  chan struct{}
 	ended sync.WaitGroup
 }
 
-// startKeeper starts the thread and calls enter on it.
-func startKeeper(enter func() error) (*keeper, error) {
-	k := &keeper{calls: make(chan func()), quit: make(chan struct{})}
+// newStarter starts the thread and calls enter on it.
+func newStarter(enter func() error) (*starter, error) {
+	k := &starter{calls: make(chan func()), quit: make(chan struct{})}
 	entered := make(chan error, 1)
 	k.ended.Go(func() {
 		onOwnThread(func() {
@@ -65,8 +65,8 @@ func onOwnThread(f func()) {
 	runtime.UnlockOSThread()
 }
 
-// start starts a process that is killed when the keeper is closed.
-func (k *keeper) start(cmd *exec.Cmd) error {
+// start starts a process that is killed when the starter is closed.
+func (k *starter) start(cmd *exec.Cmd) error {
 	attributes := &syscall.SysProcAttr{}
 	if cmd.SysProcAttr != nil {
 		copied := *cmd.SysProcAttr
@@ -86,7 +86,7 @@ func (k *keeper) start(cmd *exec.Cmd) error {
 }
 
 // close ends the thread. It is called once.
-func (k *keeper) close() {
+func (k *starter) close() {
 	close(k.quit)
 	k.ended.Wait()
 }

@@ -46,31 +46,31 @@ func readPicture(ctx context.Context, disks []*nbd.Client) (p picture, err error
 	return p, nil
 }
 
-// ledgerEntry is a write or a rollback. A time is zero until that has happened.
-type ledgerEntry struct {
+// stateEntry is a write or a rollback. A time is zero until that has happened.
+type stateEntry struct {
 	after       picture
 	sent, acked time.Time
 	flushed     [ledgerDisks]time.Time
 }
 
-// ledger is a client's own record of all states that its disks have had, in their order. The client makes one change at
+// stateLog is a client's own record of all states that its disks have had, in their order. The client makes one change at
 // a time, so no other state has ever existed. Safe for concurrent use.
-type ledger struct {
+type stateLog struct {
 	log io.Writer // gets a line for each change and each flush
 
 	mu      sync.Mutex
-	entries []ledgerEntry
+	entries []stateEntry
 	writes  atomic.Uint64
 }
 
-func newLedger(log io.Writer) *ledger {
-	return &ledger{log: log, entries: []ledgerEntry{{acked: time.Now()}}}
+func newStateLog(log io.Writer) *stateLog {
+	return &stateLog{log: log, entries: []stateEntry{{acked: time.Now()}}}
 }
 
 // change records a change before it is sent, and its acknowledgement if do succeeds.
-func (l *ledger) change(what string, edit func(*picture), do func() error) error {
+func (l *stateLog) change(what string, edit func(*picture), do func() error) error {
 	l.mu.Lock()
-	e := ledgerEntry{after: l.entries[len(l.entries)-1].after, sent: time.Now()}
+	e := stateEntry{after: l.entries[len(l.entries)-1].after, sent: time.Now()}
 	edit(&e.after)
 	l.entries = append(l.entries, e)
 	l.mu.Unlock()
@@ -86,7 +86,7 @@ func (l *ledger) change(what string, edit func(*picture), do func() error) error
 }
 
 // write makes the next write to a disk.
-func (l *ledger) write(ctx context.Context, disk, block int, to *nbd.Client) error {
+func (l *stateLog) write(ctx context.Context, disk, block int, to *nbd.Client) error {
 	n := l.writes.Add(1)
 	return l.change(fmt.Sprintf("write %d to block %d of disk %d", n, block, disk), func(p *picture) { p[disk][block] = n }, func() error {
 		return to.WriteAt(ctx, numbered(n), int64(block)*scstore.BlockSize, 0)
@@ -94,7 +94,7 @@ func (l *ledger) write(ctx context.Context, disk, block int, to *nbd.Client) err
 }
 
 // flushed records that all changes of a disk so far are flushed.
-func (l *ledger) flushed(disk int) {
+func (l *stateLog) flushed(disk int) {
 	fmt.Fprintf(l.log, "disk %d is flushed\n", disk)
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -103,7 +103,7 @@ func (l *ledger) flushed(disk int) {
 	}
 }
 
-// shortage is what a picture lacks of the changes in a ledger.
+// shortage is what a picture lacks of the changes in a state log.
 type shortage struct {
 	newest  [ledgerDisks]uint64 // the latest write that each disk has
 	unknown bool                // a disk has a content that it never had
@@ -119,7 +119,7 @@ func (s shortage) String() string {
 }
 
 // last returns the last entry for which something is true, or -1. mu is held.
-func (l *ledger) last(is func(*picture) bool) int {
+func (l *stateLog) last(is func(*picture) bool) int {
 	i := len(l.entries) - 1
 	for i >= 0 && !is(&l.entries[i].after) {
 		i--
@@ -128,7 +128,7 @@ func (l *ledger) last(is func(*picture) bool) int {
 }
 
 // lacks compares a picture with what had been acknowledged by some time.
-func (l *ledger) lacks(got picture, by time.Time) (s shortage) {
+func (l *stateLog) lacks(got picture, by time.Time) (s shortage) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	in := func(at time.Time) bool { return !at.IsZero() && !at.After(by) }
@@ -139,7 +139,7 @@ func (l *ledger) lacks(got picture, by time.Time) (s shortage) {
 			return shortage{unknown: true}
 		}
 		s.newest[d] = slices.Max(got[d][:])
-		var lost []ledgerEntry
+		var lost []stateEntry
 		for i := kept + 1; i < len(l.entries); i++ {
 			if e := l.entries[i]; e.after[d] != l.entries[i-1].after[d] && in(e.acked) {
 				if lost = append(lost, e); in(e.flushed[d]) {
@@ -162,7 +162,7 @@ func (l *ledger) lacks(got picture, by time.Time) (s shortage) {
 }
 
 // goOnFrom forgets the changes that a picture lacks. What is lost must never come back.
-func (l *ledger) goOnFrom(got picture) {
+func (l *stateLog) goOnFrom(got picture) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if i := l.last(func(p *picture) bool { return *p == got }); i >= 0 {

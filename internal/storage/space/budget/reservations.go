@@ -18,9 +18,9 @@ func (s Sizes) Bytes() (sum int64) {
 	return sum
 }
 
-// ledger has the reservations. They are kept by volume, because two that name the same one mean the same blocks: a move
+// reservations are kept by volume, because two that name the same one mean the same blocks: a move
 // and the fetch that completes it, or the moves of two clones with one base.
-type ledger struct {
+type reservations struct {
 	mu      sync.Mutex // is a leaf
 	entries map[*Work]*entry
 }
@@ -32,7 +32,7 @@ type entry struct {
 }
 
 // enter replaces the reservation of some work if the others leave it room, and reports whether they do.
-func (l *ledger) enter(w *Work, sizes Sizes, room int64, admitted bool) bool {
+func (l *reservations) enter(w *Work, sizes Sizes, room int64, admitted bool) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if bytes := sizes.Bytes(); bytes > 0 && withOverhead(bytes)+l.sumBeside(sizes) > room {
@@ -49,14 +49,14 @@ func (l *ledger) enter(w *Work, sizes Sizes, room int64, admitted bool) bool {
 	return true
 }
 
-func (l *ledger) remove(w *Work) {
+func (l *reservations) remove(w *Work) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	delete(l.entries, w)
 }
 
 // spend records stored bytes, and reports whether they belong to work that may not fit in the end.
-func (l *ledger) spend(id scstore.VolumeID, bytes int64) (tentative bool) {
+func (l *reservations) spend(id scstore.VolumeID, bytes int64) (tentative bool) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.entries {
@@ -70,13 +70,13 @@ func (l *ledger) spend(id scstore.VolumeID, bytes int64) (tentative bool) {
 }
 
 // reservedBeside returns the space that is reserved for other volumes than some.
-func (l *ledger) reservedBeside(own Sizes) int64 {
+func (l *reservations) reservedBeside(own Sizes) int64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.sumBeside(own)
 }
 
-func (l *ledger) sumBeside(own Sizes) int64 {
+func (l *reservations) sumBeside(own Sizes) int64 {
 	others := Sizes{}
 	for _, e := range l.entries {
 		for id, left := range e.left {
@@ -89,7 +89,7 @@ func (l *ledger) sumBeside(own Sizes) int64 {
 }
 
 // admitted reports whether admitted work has space left for a volume.
-func (l *ledger) admitted(id scstore.VolumeID) bool {
+func (l *reservations) admitted(id scstore.VolumeID) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.entries {
@@ -101,7 +101,7 @@ func (l *ledger) admitted(id scstore.VolumeID) bool {
 }
 
 // tentative returns the bytes that work has stored which may not fit in the end (I2).
-func (l *ledger) tentative() (sum int64) {
+func (l *reservations) tentative() (sum int64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for _, e := range l.entries {

@@ -99,8 +99,8 @@ func report(e scstore.Epoch) Report {
 	return Report{Items: []meta.AckItem{{ID: volume, Position: at(e), Complete: true}}}
 }
 
-// moment describes the log and both hosts at one time, by epochs.
-type moment struct {
+// situation describes the log and both hosts at one time, by epochs.
+type situation struct {
 	sealed    scstore.Epoch // The owner has this epoch on its disk.
 	committed scstore.Epoch // The log has it.
 	reported  scstore.Epoch // The log knows that the copy has it.
@@ -114,7 +114,7 @@ type moment struct {
 }
 
 // view returns the log as a host sees it.
-func (m moment) view(disk meta.DiskID) *core.View {
+func (m situation) view(disk meta.DiskID) *core.View {
 	head := at(m.committed)
 	v := &core.View{
 		Self: core.Self{Disk: disk, Site: meta.SiteID(disk[:1]), Boot: 1}, Reported: 1 << 32, ID: volume, Known: true, Live: true, Promises: true,
@@ -147,14 +147,14 @@ func (m moment) view(disk meta.DiskID) *core.View {
 	return v
 }
 
-func (m moment) here(f *core.Facts, d core.Doing) core.Here {
+func (m situation) here(f *core.Facts, d core.Doing) core.Here {
 	if m.revoked {
 		f.Floor = 1
 	}
 	return core.Here{Facts: f, Doing: d, Role: core.RoleOf(f, d), Marks: slices.Clone(f.Holds)}
 }
 
-func (m moment) owner() OwnerState {
+func (m situation) owner() OwnerState {
 	f := &core.Facts{Fence: 1, Head: at(m.sealed), Waits: true}
 	for e := m.reported; e <= m.sealed; e++ {
 		f.Holds = append(f.Holds, at(e))
@@ -169,7 +169,7 @@ func (m moment) owner() OwnerState {
 	return OwnerState{View: m.view("a1"), Here: here, Serving: true, HasDevice: true, SizeBytes: size}
 }
 
-func (m moment) copy() CopyState {
+func (m situation) copy() CopyState {
 	f := &core.Facts{Holds: slices.Compact([]scstore.Position{at(m.reported), at(m.stored)})}
 	return CopyState{
 		View: m.view("b1"), Here: m.here(f, core.Doing{Table: true, Target: m.handingOver}), SizeBytes: size,
@@ -178,14 +178,14 @@ func (m moment) copy() CopyState {
 	}
 }
 
-func (m moment) endOfSeal(round uint64) Sealed {
+func (m situation) endOfSeal(round uint64) Sealed {
 	return Sealed{Seal: Seal{Round: round}, Fence: 1, At: at(m.sealed), OwnerState: m.owner()}
 }
 
-func (m moment) arrivalOf(p Push) PushArrived {
+func (m situation) arrivalOf(p Push) PushArrived {
 	return PushArrived{Fence: p.Fence, From: p.From, To: p.To, Here: m.copy().Here, HasRoom: true}
 }
 
-func (m moment) question() HoldsAsked {
+func (m situation) question() HoldsAsked {
 	return HoldsAsked{Revoked: 1, View: m.view("b1"), Here: m.copy().Here}
 }

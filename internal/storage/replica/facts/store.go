@@ -22,8 +22,8 @@ type Notes interface {
 	Tables() []block.TableInfo
 }
 
-// Keeper keeps the facts of one host's volumes. Calls for one volume must not overlap.
-type Keeper struct {
+// Store keeps the facts of one host's volumes. Calls for one volume must not overlap.
+type Store struct {
 	Disk   meta.DiskID // of the host
 	Files  disk.FS     // a folder for the second copy
 	Notes  Notes
@@ -37,7 +37,7 @@ type Keeper struct {
 //
 // Durability: they are on stable storage when it returns. Errors: those of the disk. After an error
 // the next start finds either the old facts or the new ones.
-func (k *Keeper) Save(f *core.Facts) error {
+func (k *Store) Save(f *core.Facts) error {
 	text, err := SaveNote(f, k.Notes.PutNote)
 	empty := f.Creating && f.Fence == 0 && len(f.Holds) == 0 // a new volume has nothing to lose yet
 	if err != nil || empty {
@@ -59,7 +59,7 @@ func SaveNote(f *core.Facts, put func(scstore.VolumeID, []byte) error) (text []b
 }
 
 // SaveFile is the second half of Save. The note with this text must be durable, so that the file is never newer.
-func (k *Keeper) SaveFile(id scstore.VolumeID, text []byte) error {
+func (k *Store) SaveFile(id scstore.VolumeID, text []byte) error {
 	if err := writeFile(k.Files, id, text); err != nil {
 		return fmt.Errorf("write the facts of volume %s: %w", id, err)
 	}
@@ -68,7 +68,7 @@ func (k *Keeper) SaveFile(id scstore.VolumeID, text []byte) error {
 
 // Forget removes both copies, durably. It removes the file first. If a power loss restored that
 // file after the volume was created again under the same id, it would seem newer than the new note.
-func (k *Keeper) Forget(id scstore.VolumeID) error {
+func (k *Store) Forget(id scstore.VolumeID) error {
 	err := remove(k.Files, FileName(id))
 	if err == nil {
 		err = k.Files.SyncDir()
@@ -88,7 +88,7 @@ type Recalled struct {
 
 // Recall returns the facts of all volumes. It also repairs files if the log has a better copy.
 // Errors: ErrVersion for facts of another format; those of the disk.
-func (k *Keeper) Recall(ctx context.Context) (map[scstore.VolumeID]Recalled, error) {
+func (k *Store) Recall(ctx context.Context) (map[scstore.VolumeID]Recalled, error) {
 	list, others, err := recall(ctx, k.Files, k.Disk, k.Notes, k.Equal)
 	if err != nil {
 		return nil, err
@@ -121,7 +121,7 @@ func (k *Keeper) Recall(ctx context.Context) (map[scstore.VolumeID]Recalled, err
 }
 
 // Generation returns the highest generation in both copies of a volume's facts, 0 for none.
-func (k *Keeper) Generation(ctx context.Context, id scstore.VolumeID) (uint64, error) {
+func (k *Store) Generation(ctx context.Context, id scstore.VolumeID) (uint64, error) {
 	list, _, err := recall(ctx, k.Files, k.Disk, k.Notes, false)
 	i := slices.IndexFunc(list, func(c record) bool { return c.id == id })
 	if i < 0 {
@@ -131,7 +131,7 @@ func (k *Keeper) Generation(ctx context.Context, id scstore.VolumeID) (uint64, e
 }
 
 // mend replaces a file by the newer copy in the log. An error is only logged: the note is enough.
-func (k *Keeper) mend(c record, got settled) {
+func (k *Store) mend(c record, got settled) {
 	var err error
 	if got.aside {
 		k.Logger.Warn("a file of facts can't be used, and is kept aside", "volume", c.id, "why", c.fileErr)

@@ -23,9 +23,9 @@ type tenancy struct {
 	writes []written
 }
 
-// ledger keeps what guests were told, and what hosts showed, of one volume. In the end it
+// guestRecord keeps what guests were told, and what hosts showed, of one volume. In the end it
 // compares that with the log.
-type ledger struct {
+type guestRecord struct {
 	w *world
 
 	mu      sync.Mutex
@@ -35,12 +35,12 @@ type ledger struct {
 	reports []PromoteReport
 }
 
-func newLedger(w *world) *ledger {
-	return &ledger{w: w, under: map[scstore.Fence]*tenancy{}, shown: map[scstore.Position]picture{}}
+func newGuestRecord(w *world) *guestRecord {
+	return &guestRecord{w: w, under: map[scstore.Fence]*tenancy{}, shown: map[scstore.Position]picture{}}
 }
 
 // next returns the number of the next write: no two are the same.
-func (l *ledger) next() uint64 {
+func (l *guestRecord) next() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.number++
@@ -48,7 +48,7 @@ func (l *ledger) next() uint64 {
 }
 
 // isNew notes that a host serves under a fence, and reports whether that was not known.
-func (l *ledger) isNew(h *testHost, f scstore.Fence) bool {
+func (l *guestRecord) isNew(h *testHost, f scstore.Fence) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if t := l.under[f]; t != nil {
@@ -61,20 +61,20 @@ func (l *ledger) isNew(h *testHost, f scstore.Fence) bool {
 	return true
 }
 
-func (l *ledger) began(f scstore.Fence, p picture) {
+func (l *guestRecord) began(f scstore.Fence, p picture) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.under[f].begin = &p
 }
 
-func (l *ledger) wrote(f scstore.Fence, p written) {
+func (l *guestRecord) wrote(f scstore.Fence, p written) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.under[f].writes = append(l.under[f].writes, p)
 }
 
 // showed enters what a host shows at a position: the same as every other host, at any time.
-func (l *ledger) showed(h *testHost, at scstore.Position, p picture) {
+func (l *guestRecord) showed(h *testHost, at scstore.Position, p picture) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	known, seen := l.shown[at]
@@ -91,7 +91,7 @@ func (l *ledger) showed(h *testHost, at scstore.Position, p picture) {
 }
 
 // inspect enters what all hosts that are up have completely.
-func (l *ledger) inspect() {
+func (l *guestRecord) inspect() {
 	for _, h := range l.w.all {
 		if _, leave, up := h.enter(); up {
 			l.inspectHost(h)
@@ -100,7 +100,7 @@ func (l *ledger) inspect() {
 	}
 }
 
-func (l *ledger) inspectHost(h *testHost) {
+func (l *guestRecord) inspectHost(h *testHost) {
 	r, ok := h.set.lookup(vol)
 	if !ok {
 		return
@@ -123,7 +123,7 @@ func (l *ledger) inspectHost(h *testHost) {
 }
 
 // promoted enters a report.
-func (l *ledger) promoted(report PromoteReport) {
+func (l *guestRecord) promoted(report PromoteReport) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.reports = append(l.reports, report)
@@ -197,7 +197,7 @@ func (t *tenancy) prefix(begin maybe, from int, p picture) int {
 }
 
 // positions returns the positions of a fence that were shown, rising.
-func (l *ledger) positions(f scstore.Fence) (list []scstore.Position) {
+func (l *guestRecord) positions(f scstore.Fence) (list []scstore.Position) {
 	for at := range l.shown {
 		if at.Fence == f {
 			list = append(list, at)
