@@ -7,8 +7,8 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/cluster/verdict"
 	"scstore/internal/storage/replica/core"
-	"scstore/internal/storage/verdict"
 )
 
 // judge returns the verdict on the guarded volume without its owner.

@@ -9,8 +9,8 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/api/audit"
 	"scstore/internal/cluster/ids"
+	"scstore/internal/frontend/audit"
 	"scstore/internal/storage/volumes"
 )
 

@@ -4,7 +4,7 @@ import (
 	"context"
 
 	"scstore"
-	"scstore/internal/api/openstack/compute"
+	"scstore/internal/frontend/openstack/compute"
 )
 
 // locks finds the locks of VMs for the guard.

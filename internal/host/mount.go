@@ -11,10 +11,10 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/api/openstack/compute"
 	"scstore/internal/base/shell"
 	"scstore/internal/base/systemd"
 	"scstore/internal/control/problem"
+	"scstore/internal/frontend/openstack/compute"
 	"scstore/internal/storage/mount"
 )
 

@@ -8,8 +8,8 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
-	"scstore/internal/api/audit"
 	"scstore/internal/compute/libvirt"
+	"scstore/internal/frontend/audit"
 	"scstore/internal/network"
 	"scstore/internal/storage/volumes"
 )

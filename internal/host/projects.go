@@ -6,7 +6,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api/caller"
-	"scstore/internal/api/openstack/image"
+	"scstore/internal/frontend/openstack/image"
 	"scstore/internal/storage/replica"
 )
 

@@ -13,7 +13,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
-	"scstore/internal/api/guard"
+	"scstore/internal/frontend/guard"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/testkit"
 	"scstore/internal/testkit/evidence"

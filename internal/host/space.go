@@ -7,7 +7,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
 	"scstore/internal/cluster"
-	"scstore/internal/cluster/health"
+	"scstore/internal/control/health"
 )
 
 // Space is that of api.Spacing.

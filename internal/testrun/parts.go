@@ -45,7 +45,7 @@ var (
 	endToEnd = matching(`^(e2e|cmd/scstore\S*) `)
 	store    = matching(`^(fs|nbd)[/ ]`)
 	replicas = matching(`^internal/storage/replica[/ ]`)
-	hosts    = matching(`^internal/(host|api/openstack|api/guard)[/ ]`)
+	hosts    = matching(`^internal/(host|frontend/openstack|frontend/guard)[/ ]`)
 	// These take minutes with all their cases.
 	replication = matching(`^(internal/storage/replica|sim)[/ ]`)
 	userTable   = matching(`^internal/host TestUsers_MeetEveryCommand`)
@@ -55,7 +55,7 @@ var (
 	serial      = matching(`^(\.|consensus/meta\S*|consensus/handoff|sim) `) // their goroutines share nothing
 
 	// Tests that are quick, but not under the race detector. Only test-all runs them there.
-	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(backup|bench|api/guard|api/openstack|host|storage/replica|testrun))|` +
+	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(backup|bench|frontend/guard|frontend/openstack|host|storage/replica|testrun))|` +
 		`^fs/block Test(Crash|Damage|Flatten|Full|GC|Note|Open|Space)_|^fs/block TestPool_WritesZeros|^vmm(/schedule)? |` +
 		`^nbd Test(Interop_|Server_(RandomOperations|DataRoundTrips|Strangers))|^propagate TestFetch_(GoesOn|SaysWhy)`)
 

@@ -7,7 +7,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/storage/verdict"
+	"scstore/internal/cluster/verdict"
 	"scstore/vmm/schedule"
 )
 

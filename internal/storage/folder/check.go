@@ -16,7 +16,7 @@ import (
 	"scstore/fs/block/disk"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
-	"scstore/internal/cluster/health"
+	"scstore/internal/control/health"
 	"scstore/internal/control/problem"
 	"scstore/internal/storage/mount"
 	kept "scstore/internal/storage/replica/facts"

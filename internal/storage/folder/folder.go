@@ -11,7 +11,7 @@
 //	names.json  the volumes' names, for doctor and the trash; not needed otherwise
 //	mount, open/  the mount point of the tree, and marks of files that are being written there
 //	replicas/   facts about this host's volumes (internal/storage/replica)
-//	events/     the audit log (internal/api/audit)
+//	events/     the audit log (internal/frontend/audit)
 //	vms/        sockets and locks of virtual machines (vmm/qemu)
 //	api.sock, nbd.sock   the sockets, unless they are elsewhere
 package folder
@@ -38,7 +38,7 @@ import (
 	"scstore/fs/block"
 	"scstore/fs/block/disk"
 	"scstore/internal/base/shell"
-	"scstore/internal/cluster/health"
+	"scstore/internal/control/health"
 	"scstore/internal/storage/mount"
 	"scstore/internal/storage/volumes"
 )

@@ -31,11 +31,11 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/cluster/verdict"
 	"scstore/internal/control"
 	"scstore/internal/control/family"
 	"scstore/internal/control/policy"
 	"scstore/internal/control/problem"
-	"scstore/internal/storage/verdict"
 )
 
 // Placer knows the rules of volumes and VMs, and what the hosts can take. *placement.Placer is one, and says more.

@@ -14,10 +14,10 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/cluster"
+	"scstore/internal/cluster/verdict"
 	"scstore/internal/control"
 	"scstore/internal/control/controltest"
 	"scstore/internal/storage/protection"
-	"scstore/internal/storage/verdict"
 )
 
 // roomy is the Placer and the Volumes of a cluster without rules, whose disks are never full.

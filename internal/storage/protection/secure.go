@@ -8,7 +8,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
-	"scstore/internal/storage/verdict"
+	"scstore/internal/cluster/verdict"
 )
 
 const (

@@ -17,10 +17,10 @@ import (
 	"scstore/internal/api/caller"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
+	"scstore/internal/cluster/verdict"
 	"scstore/internal/control"
 	"scstore/internal/control/family"
 	"scstore/internal/control/problem"
-	"scstore/internal/storage/verdict"
 )
 
 const (

@@ -15,7 +15,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
-	"scstore/internal/storage/verdict"
+	"scstore/internal/cluster/verdict"
 )
 
 // Verdicts shows the answers of package verdict.

@@ -12,10 +12,10 @@ import (
 	"scstore/consensus"
 	"scstore/consensus/meta"
 	"scstore/fs/block"
+	"scstore/internal/cluster/verdict"
 	"scstore/internal/storage/replica/lease"
 	"scstore/internal/storage/replica/stock"
 	"scstore/internal/storage/space/budget"
-	"scstore/internal/storage/verdict"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
 )

@@ -11,8 +11,8 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
-	"scstore/internal/cluster/health"
 	"scstore/internal/control"
+	"scstore/internal/control/health"
 	"scstore/internal/control/problem"
 )
 

@@ -44,9 +44,9 @@ import (
 	"scstore/consensus/handoff"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
+	"scstore/internal/cluster/verdict"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/message"
-	"scstore/internal/storage/verdict"
 	"scstore/propagate/quicnet"
 )
 

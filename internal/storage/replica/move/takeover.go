@@ -14,8 +14,8 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
+	"scstore/internal/cluster/verdict"
 	"scstore/internal/storage/replica/core"
-	"scstore/internal/storage/verdict"
 )
 
 // takeoverPatience limits the wait for a leader in one attempt.
