@@ -26,11 +26,11 @@ type PruneOptions struct {
 	// KeepBases spares the bases of attempts that are over, for the next one.
 	KeepBases bool
 
-	Expected []Backup // have been completed
-	Finished []ID     // have been completed, and so have the earlier ones of their sessions
-	Ended    []ID     // attempts that have failed
-	Running  []ID     // attempts that were running when the log last heard of them
-	Orphaned bool     // the volume is gone, so all attempts have ended
+	Expected []Backup // These backups have been completed.
+	Finished []ID     // These attempts have been completed, and so have the earlier ones of their sessions.
+	Ended    []ID     // These attempts have failed.
+	Running  []ID     // These attempts were running when the log last heard of them.
+	Orphaned bool     // The volume is gone, so all attempts have ended.
 
 	// LockedSince is the time from which objects are still locked; zero if none are. No deletion of those is attempted.
 	LockedSince time.Time
@@ -38,10 +38,10 @@ type PruneOptions struct {
 
 // Pruned is the result of Prune.
 type Pruned struct {
-	Backups    []Backup // that remain, the oldest first
-	Gone       []Backup // that were deleted, or in a dry run would be
-	Locked     []Backup // that were chosen, and stay because of Object Lock
-	InUse      int      // backups that were chosen, and stay because a restore or an unfinished backup needs them
+	Backups    []Backup // These remain. The oldest comes first.
+	Gone       []Backup // These were deleted, or in a dry run would be.
+	Locked     []Backup // These were chosen, and stay because of Object Lock.
+	InUse      int      // So many chosen backups stay because a restore or an unfinished backup needs them.
 	FreedBytes int64
 	// Sessions are those that have backups or packs.
 	Sessions map[Session]bool
@@ -63,7 +63,8 @@ type pruner struct {
 //	announce  writes the checkpoint and the abandoned attempts      backups that the next pruner deletes
 //	drop      deletes manifests, and reads that they are gone       packs that the next pruner deletes
 //	plan      reads the evidence again, for writers meanwhile (I4)
-//	sweep     deletes packs, bases and obsolete registers
+//	sweep     deletes packs and bases                               names and registers that the next pruner deletes
+//	tidy      deletes the names of an empty series, and obsolete registers
 //
 // The result is valid after an error too. Errors: a *LostBackupError or ErrLedgerLost; those of the store and of Check.
 func (a *Archive) Prune(ctx context.Context, series SeriesID, o PruneOptions) (Pruned, error) {
@@ -73,33 +74,14 @@ func (a *Archive) Prune(ctx context.Context, series SeriesID, o PruneOptions) (P
 	}
 	defer release()
 	p := &pruner{surveyor: a.newSurveyor(series, &o), PruneOptions: o}
-	if err = p.run(ctx); err == nil && p.unannounced {
-		err = p.retryAbandoning(ctx)
+	if err := p.run(ctx); err != nil || !p.unannounced {
+		return p.result, err
 	}
+	err = p.retryAbandoning(ctx)
 	return p.result, err
 }
 
-// retryAbandoning follows a run that could not record the attempts that are over, and has therefore spared their packs. Its
-// deletions may have made room for that record. So may the draft, which is of no use once its attempt is over.
-func (p *pruner) retryAbandoning(ctx context.Context) error {
-	a, name := p.archive, draftName(p.series)
-	draft, found, err := peekRegister[Draft](ctx, a, name)
-	if live, _ := p.liveAttempts(); found && !live[draft.Backup.Attempt] {
-		err = a.removeAll(ctx, name, name)
-	}
-	if err != nil && !isDamage(err) {
-		return err
-	}
-	again := &pruner{surveyor: a.newSurveyor(p.series, &p.PruneOptions), PruneOptions: p.PruneOptions}
-	again.Drop = dropNothing
-	err = again.run(ctx)
-	p.result.FreedBytes += again.result.FreedBytes
-	if err == nil && again.unannounced && p.Ordered {
-		return fmt.Errorf("the parts of an unfinished backup stay: %w", errCannotRecord)
-	}
-	return err
-}
-
+// run carries out the steps of Prune, in their order.
 func (p *pruner) run(ctx context.Context) error {
 	first, err := p.planDeletions(ctx)
 	if err != nil {
@@ -108,47 +90,120 @@ func (p *pruner) run(ctx context.Context) error {
 	p.result.Backups, p.result.InUse = p.backups(), first.spared
 	if p.RecordOnly {
 		return p.record(ctx)
-	} else if first.obstacle != nil && (!p.Ordered || errors.Is(first.obstacle, ErrLedgerLost)) {
+	}
+	if p.isStoppedBy(first.obstacle) {
 		return first.obstacle
-	} else if p.DryRun {
+	}
+	if p.DryRun {
 		p.result.Gone = first.drop
 		return nil
 	}
+
 	if err := p.announce(ctx, &first); err != nil {
 		return err
-	} else if err := p.dropBackups(ctx, first.drop); err != nil {
-		return err
-	} else if err := p.survey(ctx); err != nil {
+	}
+	if err := p.dropBackups(ctx, first.drop); err != nil {
 		return err
 	}
-	gone := p.result.Gone
-	second, err := p.plan(ctx, setOf(gone))
+
+	second, err := p.planAgain(ctx)
 	if err != nil {
 		return err
 	}
-	p.result.Backups, p.result.Sessions = second.keep, p.sessions(second.keep)
-	if second.obstacle == nil && first.obstacle == nil {
-		err = p.sweep(ctx, &second, gone)
-	}
-	if err == nil && len(p.ledger.Deleting) > 0 {
-		err = p.writeCheckpoint(ctx, second.keep, nil)
-	}
-	if err != nil {
-		return err
-	} else if first.obstacle != nil {
-		return first.obstacle
-	} else if second.obstacle != nil {
-		return second.obstacle
-	}
-	empty := len(second.keep) == 0 && !second.busy
-	if empty { // nothing would lead to packs that no listing has shown
-		if err := p.archive.confirmGone(ctx, namesOf(slices.Concat(gone, p.ledger.journal), Backup.firstPack)); err != nil {
-			return err
-		} else if empty, err = p.removeNames(ctx); err != nil {
-			return err
+	for _, obstacle := range []error{first.obstacle, second.obstacle} {
+		if obstacle != nil { // The manifests are gone, but no pack is known to be garbage.
+			return p.endWithoutSweep(ctx, &second, obstacle)
 		}
 	}
+
+	if err := p.sweep(ctx, &second); err != nil {
+		return err
+	}
+	if err := p.recordDeletionsDone(ctx, &second); err != nil {
+		return err
+	}
+	empty, err := p.unlistIfEmpty(ctx, &second)
+	if err != nil {
+		return err
+	}
 	return p.tidy(ctx, empty)
+}
+
+// isStoppedBy reports whether an obstacle of the first plan lets nothing be deleted. A person's order deletes manifests in spite of any
+// other one than a lost ledger.
+func (p *pruner) isStoppedBy(obstacle error) bool {
+	return obstacle != nil && (!p.Ordered || errors.Is(obstacle, ErrLedgerLost))
+}
+
+// planAgain makes the second plan, which sees what writers have stored while the manifests were deleted.
+func (p *pruner) planAgain(ctx context.Context) (plan, error) {
+	if err := p.survey(ctx); err != nil {
+		return plan{}, err
+	}
+	second, err := p.plan(ctx, setOf(p.result.Gone))
+	if err != nil {
+		return plan{}, err
+	}
+	p.result.Backups, p.result.Sessions = second.keep, p.sessions(second.keep)
+	return second, nil
+}
+
+// endWithoutSweep records the deletions so far, and returns the obstacle that has prevented the rest.
+func (p *pruner) endWithoutSweep(ctx context.Context, second *plan, obstacle error) error {
+	if err := p.recordDeletionsDone(ctx, second); err != nil {
+		return err
+	}
+	return obstacle
+}
+
+// recordDeletionsDone replaces a checkpoint that still announces deletions.
+func (p *pruner) recordDeletionsDone(ctx context.Context, second *plan) error {
+	if len(p.ledger.Deleting) == 0 {
+		return nil
+	}
+	return p.writeCheckpoint(ctx, second.keep, nil)
+}
+
+// unlistIfEmpty removes the names of a series that has no backup and no writer left, and reports whether the series is still empty then.
+func (p *pruner) unlistIfEmpty(ctx context.Context, second *plan) (empty bool, err error) {
+	if len(second.keep) > 0 || second.busy {
+		return false, nil
+	}
+	// Without the names, nothing would lead to packs that no listing has shown.
+	former := slices.Concat(p.result.Gone, p.ledger.journal)
+	if err := p.archive.confirmGone(ctx, namesOf(former, Backup.firstPack)); err != nil {
+		return false, err
+	}
+	return p.removeNames(ctx)
+}
+
+// retryAbandoning follows a run that could not record the attempts that are over, and has therefore spared their packs. Its
+// deletions may have made room for that record. So may the draft, which is of no use once its attempt is over.
+func (p *pruner) retryAbandoning(ctx context.Context) error {
+	if err := p.removeEndedDraft(ctx); err != nil && !isDamage(err) {
+		return err
+	}
+	again := &pruner{surveyor: p.archive.newSurveyor(p.series, &p.PruneOptions), PruneOptions: p.PruneOptions}
+	again.Drop = dropNothing
+	err := again.run(ctx)
+	p.result.FreedBytes += again.result.FreedBytes
+	if err != nil {
+		return err
+	}
+	if again.unannounced && p.Ordered {
+		return fmt.Errorf("the parts of an unfinished backup stay: %w", errCannotRecord)
+	}
+	return nil
+}
+
+func (p *pruner) removeEndedDraft(ctx context.Context) error {
+	name := draftName(p.series)
+	draft, found, err := peekRegister[Draft](ctx, p.archive, name)
+	live, _ := p.liveAttempts()
+	if !found || live[draft.Backup.Attempt] {
+		return err
+	}
+	return p.archive.removeAll(ctx, name, name)
 }
 
 // record writes a checkpoint with all that two surveys have found.
@@ -187,11 +242,16 @@ func (p *pruner) stillLocked(o target.Object) bool {
 // announce records a plan. If the target is too full for the abandoned attempts, the next plan finds that none is abandoned,
 // and spares their packs.
 func (p *pruner) announce(ctx context.Context, first *plan) error {
-	if err := p.writeCheckpoint(ctx, first.keep, first.drop); err != nil || len(first.abandon) == 0 {
+	if err := p.writeCheckpoint(ctx, first.keep, first.drop); err != nil {
 		return err
 	}
-	err := writeRegister(ctx, p.archive, abandonedName(p.series), p.abandoned.with(first.abandon...).trimmed(p.sessions(nil)))
-	if p.unannounced = errors.Is(err, scstore.ErrNoSpace); p.unannounced {
+	if len(first.abandon) == 0 {
+		return nil
+	}
+	abandoned := p.abandoned.with(first.abandon...).trimmed(p.sessions(nil))
+	err := writeRegister(ctx, p.archive, abandonedName(p.series), abandoned)
+	if errors.Is(err, scstore.ErrNoSpace) {
+		p.unannounced = true
 		return nil
 	}
 	return err
@@ -202,7 +262,7 @@ func (p *pruner) writeCheckpoint(ctx context.Context, kept, deleting []Backup) e
 	return writeOrStrike(ctx, p.archive, checkpointName(p.series), p.nextCheckpoint(kept, deleting), namesOf(deleting, Backup.strikeName))
 }
 
-// nextCheckpoint returns one that replaces all pages of the journal but the last.
+// nextCheckpoint returns a checkpoint that replaces all pages of the journal but the last.
 func (p *pruner) nextCheckpoint(kept, deleting []Backup) checkpoint {
 	l := &p.ledger
 	next := checkpoint{Kept: kept, Deleting: deleting, FirstPage: l.endPage, EndPage: l.endPage}
@@ -260,9 +320,11 @@ func (p *pruner) dropBackups(ctx context.Context, backups []Backup) error {
 func (a *Archive) confirmGone(ctx context.Context, names []string) error {
 	if len(names) == 0 {
 		return nil
-	} else if err := a.checkAbsent(ctx, names); err != nil {
+	}
+	if err := a.checkAbsent(ctx, names); err != nil {
 		return err
-	} else if err := a.Check(ctx); err != nil {
+	}
+	if err := a.Check(ctx); err != nil {
 		return err
 	}
 	return a.checkAbsent(ctx, names)
@@ -271,12 +333,13 @@ func (a *Archive) confirmGone(ctx context.Context, names []string) error {
 func (a *Archive) checkAbsent(ctx context.Context, names []string) error {
 	return inParallel(ctx, requestsAtOnce, names, func(ctx context.Context, name string) error {
 		_, err := a.store.Get(ctx, target.Object{Name: name}, 0, 1)
-		if err == nil {
-			return fmt.Errorf("the target has not listed or not deleted object %s: %w", name, scstore.ErrUnreachable)
-		} else if errors.Is(err, scstore.ErrNotFound) {
+		if errors.Is(err, scstore.ErrNotFound) {
 			return nil
 		}
-		return err
+		if err != nil {
+			return err
+		}
+		return fmt.Errorf("the target has not listed or not deleted object %s: %w", name, scstore.ErrUnreachable)
 	})
 }
 
@@ -321,15 +384,14 @@ func (p *pruner) remove(ctx context.Context, objects []target.Object) (locked ma
 }
 
 // sweep deletes the garbage of the second plan. It spares the attempts that the target does not show as abandoned (I4).
-func (p *pruner) sweep(ctx context.Context, second *plan, gone []Backup) error {
-	unannounced := setOf(second.abandon)
-	for at := range p.attempts() { // a writer of release 0.4 confirms its parent only before it stores its manifest
-		if parent, _ := at.parent(); !p.abandoned.covers(at.ID) && slices.ContainsFunc(gone, func(b Backup) bool { return b.ID == parent }) {
-			second.busy = true
-			return nil
-		}
+func (p *pruner) sweep(ctx context.Context, second *plan) error {
+	if p.attemptNeedsDropped() {
+		second.busy = true
+		return nil
 	}
-	locked, err := p.remove(ctx, slices.DeleteFunc(slices.Clone(second.garbage), func(o target.Object) bool { return unannounced[p.packIDs[o.Name].ID] }))
+	unannounced := setOf(second.abandon)
+	garbage := slices.DeleteFunc(slices.Clone(second.garbage), func(o target.Object) bool { return unannounced[p.packIDs[o.Name].ID] })
+	locked, err := p.remove(ctx, garbage)
 	if err != nil {
 		return err
 	}
@@ -342,16 +404,48 @@ func (p *pruner) sweep(ctx context.Context, second *plan, gone []Backup) error {
 		second.busy = true
 		return nil
 	}
-	released, err := p.releaseBases(ctx, slices.DeleteFunc(second.unusedUses, func(use useMarker) bool { return unannounced[use.By.ID] }))
+	unused := slices.DeleteFunc(second.unusedUses, func(use useMarker) bool { return unannounced[use.By.ID] })
+	released, err := p.releaseBases(ctx, unused)
+	if err != nil {
+		return err
+	}
 	second.busy = second.busy || len(locked) > 0 || len(unannounced) > 0 || !released
-	return err
+	return nil
+}
+
+// attemptNeedsDropped reports whether a running attempt continues a backup whose manifest was just deleted. A writer of release 0.4
+// confirms its parent only before it stores its own manifest, so the parent's packs have to stay.
+func (p *pruner) attemptNeedsDropped() bool {
+	for at := range p.attempts() {
+		parent, _ := at.parent()
+		if !p.abandoned.covers(at.ID) && slices.ContainsFunc(p.result.Gone, func(b Backup) bool { return b.ID == parent }) {
+			return true
+		}
+	}
+	return false
 }
 
 // tidy deletes the registers that are obsolete, and of a series that is empty all of them.
 func (p *pruner) tidy(ctx context.Context, empty bool) error {
-	registers, err := p.archive.store.List(ctx, p.series.in(ledgerFolder))
+	obsolete, err := p.obsoleteRegisters(ctx, empty)
 	if err != nil {
 		return err
+	}
+	locked, err := p.archive.store.Remove(ctx, obsolete)
+	if err != nil {
+		return err
+	}
+	if !empty || len(locked) > 0 {
+		return nil
+	}
+	return p.removeLastRegisters(ctx)
+}
+
+// obsoleteRegisters lists the replaced versions of registers, the remains of interrupted writes, and the pages that the checkpoint covers.
+func (p *pruner) obsoleteRegisters(ctx context.Context, empty bool) ([]target.Object, error) {
+	registers, err := p.archive.store.List(ctx, p.series.in(ledgerFolder))
+	if err != nil {
+		return nil, err
 	}
 	signs := map[string]string{}
 	for _, o := range registers {
@@ -360,32 +454,64 @@ func (p *pruner) tidy(ctx context.Context, empty bool) error {
 		}
 	}
 	silent := p.archive.partialRegisters.silent(p.series, signs)
-	locked, err := p.archive.store.Remove(ctx, slices.DeleteFunc(registers, func(o target.Object) bool {
+	return slices.DeleteFunc(registers, func(o target.Object) bool {
 		page, isPage := pageNumber(p.series, o.Name)
 		obsolete := silent[o.Name] || o.Replaced && isRegister(p.series, o.Name) || isPage && (empty || page < p.ledger.FirstPage)
 		return !obsolete
-	}))
-	if err != nil || !empty || len(locked) > 0 {
+	}), nil
+}
+
+// removeLastRegisters deletes the checkpoint of an empty series, and what belongs to it. The pages must be gone first: without the
+// checkpoint, a page would claim backups that were deleted.
+func (p *pruner) removeLastRegisters(ctx context.Context) error {
+	a, checkpoint := p.archive, checkpointName(p.series)
+	if err := a.confirmGone(ctx, []string{pageName(p.series, 0), pageName(p.series, p.ledger.FirstPage)}); err != nil {
 		return err
 	}
-	// Without the checkpoint, a page would claim backups that were deleted.
-	if err := p.archive.confirmGone(ctx, []string{pageName(p.series, 0), pageName(p.series, p.ledger.FirstPage)}); err != nil {
+	if err := a.removeAll(ctx, p.series.in(ledgerFolder), checkpoint, abandonedName(p.series), draftName(p.series)); err != nil {
 		return err
 	}
-	last := []string{checkpointName(p.series), abandonedName(p.series), draftName(p.series)}
-	if err := p.archive.removeAll(ctx, p.series.in(ledgerFolder), last...); err != nil || len(p.ledger.struck) == 0 {
-		return err
-	} else if err := p.archive.confirmGone(ctx, last[:1]); err != nil {
+	if len(p.ledger.struck) == 0 {
+		return nil
+	}
+	if err := a.confirmGone(ctx, []string{checkpoint}); err != nil {
 		return err
 	}
-	return p.archive.o.Strikes.Set(ctx, last[0], nil)
+	return a.o.Strikes.Set(ctx, checkpoint, nil)
 }
 
 // removeNames removes the markers that lead to an empty series: the listed ones, and those of the backups that it has had.
 // A writer of another cluster may have begun the series anew meanwhile. It confirms its markers after its entry in the journal,
 // so the journal is read after their removal, and they return if it has a backup (I4). A crash afterwards leaves a few registers.
 func (p *pruner) removeNames(ctx context.Context) (stillEmpty bool, _ error) {
+	markers, err := p.nameMarkers(ctx)
+	if err != nil {
+		return false, err
+	}
+	names := slices.Sorted(maps.Keys(markers))
+	var failure error
+	for _, name := range names {
+		failure = p.archive.namesOf(markers[name].Name).remove(ctx, name)
+		if failure != nil { // Some markers may be gone, so the journal is read all the same.
+			break
+		}
+	}
+	l, unread := p.archive.readLedger(ctx, p.series)
+	if unread == nil && len(l.backups()) == 0 {
+		return true, failure
+	}
+	for _, name := range names {
+		failure = errors.Join(failure, p.archive.namesOf(markers[name].Name).add(ctx, time.Time{}, name))
+	}
+	return false, errors.Join(unread, failure)
+}
+
+// nameMarkers returns the markers of the series by the names of their objects.
+func (p *pruner) nameMarkers(ctx context.Context) (map[string]nameMarker, error) {
 	objects, err := p.archive.store.List(ctx, nameFolder)
+	if err != nil {
+		return nil, err
+	}
 	markers := map[string]nameMarker{}
 	for _, o := range objects {
 		if m, ok := parseName[nameMarker](o.Name); ok && m.Series == p.series {
@@ -396,16 +522,5 @@ func (p *pruner) removeNames(ctx context.Context) (stillEmpty bool, _ error) {
 		m := nameMarker{b.Label.Name, p.series}
 		markers[nameFolder+encodeName(m)] = m
 	}
-	names := slices.Sorted(maps.Keys(markers))
-	for i := 0; i < len(names) && err == nil; i++ {
-		err = p.archive.namesOf(markers[names[i]].Name).remove(ctx, names[i])
-	}
-	l, unread := p.archive.readLedger(ctx, p.series)
-	if unread == nil && len(l.backups()) == 0 {
-		return true, err
-	}
-	for _, name := range names {
-		err = errors.Join(err, p.archive.namesOf(markers[name].Name).add(ctx, time.Time{}, name))
-	}
-	return false, errors.Join(unread, err)
+	return markers, nil
 }
