@@ -59,6 +59,10 @@ apicheck: ## compare the public Go packages with the recorded ones of each relea
 tools: ## install the programs that the tests need
 	scripts/install-tools
 
+.PHONY: check
+check: lint ## lint, and run the quick tests that need no whole host, where something has changed
+	$(TESTRUN) check
+
 .PHONY: test
 test: tools ## run the quick tests, with fixed seeds
 	$(TESTRUN) test

@@ -15,6 +15,7 @@ type part struct {
 	has     func(test) bool
 	tags    string
 	quick   bool     // few cases, a fixed seed, the order of the source
+	cached  bool     // packages that have not changed keep their result
 	race    bool     // under the race detector
 	fuzz    bool     // scripts/fuzz instead of go test
 	flags   []string // of go test
@@ -83,6 +84,7 @@ var (
 var parts = []part{
 	{name: "quick", targets: inTest, tags: plain, quick: true, flags: mostlyWaiting, has: except(every, slow, endToEnd)},
 	{name: "quick-e2e", targets: inTest, tags: plain, quick: true, flags: []string{"-p=1"}, has: except(endToEnd, slow)},
+	{name: "check", tags: plain, quick: true, cached: true, flags: mostlyWaiting, has: except(every, slow, endToEnd, hosts)},
 	{name: "quick-race", tags: checked, quick: true, race: true, has: except(every, slow, slowInRace, endToEnd, serial, virtual)},
 
 	{name: "store", targets: inAll, tags: plain, has: store},

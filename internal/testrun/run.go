@@ -94,8 +94,13 @@ func (c call) goTest(wanted []id, args []string) (result, error) {
 	gotestsum := []string{
 		"go", "tool", "-modfile=internal/tools/go.mod", "gotestsum", "--format=pkgname", "--jsonfile=" + name, "--raw-command", "--", "env",
 	}
-	// The compiler and the linker are faster if they collect garbage less often. The tests keep the usual pace.
-	failed := execute([]string{"GOGC=400"}, slices.Concat(gotestsum, c.command(), []string{"-json", "-exec=env -u GOGC"}, args)...)
+	// The compiler and the linker are faster if they collect garbage less often. The tests keep the usual pace, except where their results
+	// are cached: go test does not cache those of a test that it starts through another program.
+	flags := []string{"-json"}
+	if !c.cached {
+		flags = append(flags, "-exec=env -u GOGC")
+	}
+	failed := execute([]string{"GOGC=400"}, slices.Concat(gotestsum, c.command(), flags, args)...)
 	log, err := os.Open(name)
 	if err != nil {
 		return result{}, cmp.Or(failed, err)
@@ -110,7 +115,10 @@ func (c call) goTest(wanted []id, args []string) (result, error) {
 
 // command returns the environment and the command of go test, without packages. Vet is left to make lint.
 func (c call) command() []string {
-	cgo, flags := "0", []string{"-trimpath", "-vet=off", "-count=1", "-timeout=30m", "-tags=" + c.tags}
+	cgo, flags := "0", []string{"-trimpath", "-vet=off", "-timeout=30m", "-tags=" + c.tags}
+	if !c.cached {
+		flags = append(flags, "-count=1")
+	}
 	if c.race {
 		cgo, flags = "1", append(flags, "-race")
 	}
