@@ -141,8 +141,12 @@ var layers = map[string][]string{
 	"propagate/quicnet":                    {".", "internal/base/invariant", "internal/base/wallclock", "propagate/quicnet/authority"},
 	"propagate/quicnet/raftnet":            {".", "propagate/quicnet", "propagate/quicnet/authority"},
 	"consensus/consensustest":              {".", "consensus"},
-	"internal/storage/replica":             {".", "internal/storage/replica/stock", "internal/storage/replica/trace", "propagate/reuse", "consensus", "consensus/handoff", "consensus/meta", "fs/block", "fs/block/disk", "fs/blockdev", "fs/volume", "internal/base/failpoint", "internal/base/invariant", "internal/storage/replica/core", "internal/storage/replica/facts", "internal/storage/replica/lease", "internal/storage/replica/message", "internal/storage/replica/move", "internal/storage/replica/propose", "internal/storage/replica/table", "internal/storage/replica/transfer", "internal/base/retry", "internal/base/wallclock", "propagate", "propagate/codec", "propagate/quicnet", "propagate/wire", "internal/cluster/verdict", "internal/storage/space/plan", "internal/storage/space/budget"},
-	"internal/storage/replica/core":        {".", "consensus/handoff", "consensus/meta", "internal/base/order", "internal/storage/space/plan"},
+	"internal/storage/replica":             {".", "consensus", "consensus/handoff", "consensus/meta", "fs/block", "fs/block/disk", "fs/blockdev", "fs/volume", "internal/base/failpoint", "internal/base/invariant", "internal/base/retry", "internal/base/wallclock", "internal/cluster/verdict", "internal/storage/replica/core", "internal/storage/replica/device", "internal/storage/replica/facts", "internal/storage/replica/lease", "internal/storage/replica/message", "internal/storage/replica/move", "internal/storage/replica/owner", "internal/storage/replica/propose", "internal/storage/replica/protocol", "internal/storage/replica/readers", "internal/storage/replica/stock", "internal/storage/replica/table", "internal/storage/replica/trace", "internal/storage/replica/transfer", "internal/storage/space/budget", "internal/storage/space/plan", "propagate", "propagate/quicnet", "propagate/reuse", "propagate/wire"},
+	"internal/storage/replica/core":        {".", "consensus/handoff", "consensus/meta", "internal/storage/space/plan"},
+	"internal/storage/replica/protocol":    {".", "consensus/meta", "internal/base/invariant", "internal/base/order", "internal/base/retry", "internal/storage/replica/core"},
+	"internal/storage/replica/owner":       {".", "consensus/meta", "internal/storage/replica/core", "internal/storage/replica/message", "internal/storage/replica/protocol", "propagate/quicnet"},
+	"internal/storage/replica/device":      {".", "consensus/handoff", "fs/blockdev", "fs/volume", "internal/base/failpoint", "internal/storage/replica/message", "internal/storage/replica/trace", "internal/storage/replica/transfer", "internal/storage/space/budget", "propagate/quicnet"},
+	"internal/storage/replica/readers":     {".", "consensus/meta", "internal/storage/replica/core", "internal/storage/replica/protocol"},
 	"internal/storage/replica/facts":       {".", "consensus/meta", "fs/block", "fs/block/disk", "internal/storage/replica/core", "internal/storage/replica/table"},
 	"internal/storage/replica/lease":       {".", "consensus/meta", "internal/base/invariant", "internal/storage/replica/core"},
 	"internal/storage/replica/message":     {".", "consensus/meta", "internal/storage/replica/core", "propagate/codec"},
@@ -152,7 +156,7 @@ var layers = map[string][]string{
 	"internal/storage/replica/trace":       {"."},
 	"internal/storage/replica/propose":     {".", "consensus/meta", "internal/base/retry"},
 	"internal/storage/replica/transfer":    {".", "fs/block", "fs/volume", "internal/storage/replica/message", "internal/storage/replica/table", "propagate", "propagate/codec", "propagate/quicnet", "propagate/wire", "internal/base/order", "internal/storage/replica/trace"},
-	"sim":                                  {".", "consensus/handoff", "consensus/meta", "fs/volume", "internal/storage/replica/core", "propagate", "propagate/codec", "propagate/wire", "consensus/meta/schedules", "vmm", "vmm/schedule", "internal/cluster/verdict", "internal/storage/space/plan"},
+	"sim":                                  {".", "consensus/handoff", "consensus/meta", "consensus/meta/schedules", "internal/cluster/verdict", "internal/storage/replica/core", "internal/storage/replica/protocol", "internal/storage/space/plan", "propagate", "propagate/wire", "vmm", "vmm/schedule"},
 
 	// The control loop, and what its tasks share.
 	"internal/control":             {".", "consensus", "consensus/meta", "internal/base/retry", "internal/cluster", "internal/control/problem"},
@@ -248,6 +252,7 @@ var libraries = map[string][]string{
 	"golang.org/x/time": {
 		"fs/block", "fs/blockdev", "internal/storage/scrub", "nbd", "propagate/quicnet", "propagate/quicnet/raftnet",
 		"internal/frontend/audit", "net/overlay", "internal/backup/target", "internal/storage/replica", "internal/storage/volumes",
+		"internal/storage/replica/device",
 	},
 }
 

@@ -6,20 +6,23 @@
 // The cores are the real ones: each host applies the log to a meta.State of its own, at
 // its own pace; hand-offs are driven by handoff.Source and handoff.Target; replicas
 // move by propagate.Jump, through real frames, answered by propagate.Offer and
-// propagate.Answerer. Which role a host takes, what it reports, keeps and drops, and where a
-// promote goes on are the decisions of internal/storage/replica/core, as on a real host. A virtual machine
-// starts, waits and continues where vmm.Next says. What is left is written here as a small model
-// (host.go, move.go, replica.go, promote.go, vm.go).
+// propagate.Answerer. Each host runs protocol.Owner and protocol.Copy for each volume, and carries
+// out their actions, as a real host does. So seals, flushes, pushes, the in-sync set, pins, jumps, reports
+// and deletions happen in the order that real hosts have. Roles and the position of a promote are the
+// decisions of internal/storage/replica/core. A virtual machine starts, waits and continues where vmm.Next
+// says. The disk, the network, the log and the people are small models.
 //
 //	event.go    the heap of events, the links
 //	log.go      one replicated log as seen from outside
-//	host.go     durable state, restart, writes and flushes, fences
+//	host.go     durable state, restart, writes, fences
+//	owner.go    the actions of protocol.Owner
+//	copy.go     the actions of protocol.Copy
 //	move.go     both sides of a hand-off
 //	announce.go hand-offs that wait for a write at their destination
-//	replica.go  jumps, reports, what may be deleted
+//	replica.go  the transfers of jumps, reports, evictions
 //	promote.go  forced promotes, and the branches of fenced-out owners
-//	failover.go flushes that wait for other sites, leases, takeovers
-//	loss.go     bounds on the lag of copies, verdicts, the record of what a takeover loses
+//	failover.go leases, takeovers
+//	loss.go     verdicts, the record of what a takeover loses
 //	vm.go       the processes of a virtual machine, and its migrations
 //	schedule.go the scheduler, and hosts that get a notice (package vmm/schedule)
 //	client.go   clients, and the random actions
@@ -55,6 +58,10 @@
 //	    loses no longer a span than it reports, and than the placement allows.
 //	I16 A read at the destination of an announced move sees the last acknowledged write, and an
 //	    announcement moves its volumes at most once.
+//	I17 When a flush in mode sync is answered, every member of the in-sync set has it in a committed
+//	    position.
+//	I18 A pinned position stays readable until its reader has gone, and the pin of a jump stays until
+//	    the log knows that the jump has ended.
 //
 // Rules for hosts that worlds have shown to be necessary:
 //

@@ -1,36 +1,33 @@
-// Package replica manages one host's copies of volumes. For volumes that this host owns, it seals
-// epochs and proposes them to the log. For other volumes it updates the copy and fetches missing
-// blocks. It also creates, removes and rolls back volumes. Subpackages have the parts that can be
-// read alone:
+// Package replica manages one host's copies of volumes. It is the shell around package protocol, which decides when epochs are sealed,
+// when flushes are answered, and how a copy follows its owner. This package carries those actions out on the store, the log and the
+// network. It also creates, removes and rolls back volumes. Subpackages have the parts that can be read alone:
 //
-//	core      roles of a host, what it keeps, and the rules by which it acts. Start here
+//	protocol  the write path, as two state machines. Start here
+//	core      the roles of a host, and what it keeps
+//	owner     runs the owner's machine, and has the flushes that wait
+//	device    a guest's requests
+//	readers   who reads which position
 //	facts     the durable facts of each volume
 //	table     the store's table of a volume, by positions
 //	transfer  the fetcher: blocks and manifests from other hosts
 //	stock     blocks that this host or its site has already, by their content
 //	trace     the order in which guests read
-//	move      hand-offs and promotes; message has their messages
+//	move      hand-offs, promotes and takeovers; message has their messages
 //	propose   proposals and reports to the log, in the background
 //	lease     the sessions of owners with automatic failover
 //
 // # The life of a write
 //
-// A guest's write is acknowledged once it is in the store's log and map (W2, W3), and a flush once
-// the log is on stable storage (W4). Neither waits for another host, unless the placement is sync
-// (flush.go). How do other sites get the write?
+// A guest's write is acknowledged once it is in the store's log and map (W2, W3), and a flush once the log is on stable storage (W4).
+// Neither waits for another host, unless the placement is sync. The other sites get the write by these steps, each of which a machine of
+// package protocol asks for:
 //
-// The obvious way is to send each write after its acknowledgement. It fails for three reasons.
-// Guests write faster than the link between sites, and often to the same blocks. A copy with half
-// of the writes shows a disk that never existed. And after a failure no host knows which writes are
-// missing. So the owner collects writes in epochs, and copies jump from one epoch to a later one:
-//
-//	W5  sealByTime      once a second, if another site has a copy: seal the epoch. Hash the changed
-//	                    blocks, keep them with a mark, and add the epoch to facts.Pending
-//	W6  commitPending   propose the epoch, repeatedly and unchanged, until the log has it
-//	W7  review          this host has applied the entry: the epoch is part of the history
-//	W8  follower.jump   at another site: lease the newest epoch, fetch its manifest and its blocks,
-//	                    verify them, and mark the position. Epochs in between are skipped
-//	W9  report          that site reports the position to the log (propose.Proposer)
+//	W5  writer.sealLocked  ends the epoch. It hashes the changed blocks, keeps them with a mark, and adds the epoch to Facts.Pending
+//	W6  Set.propose        proposes the epoch, repeatedly and unchanged, until the log has it
+//	W7  Replica.review     runs when this host has applied the entry: the epoch is part of the history
+//	W8  follower.jump      at another site, fetches the newest epoch's manifest and blocks, verifies them, and marks the position.
+//	                       In mode sync, follower.takePush usually has the blocks before that
+//	W9  propose.Proposer   reports the position to the log
 //
 // After a crash before W7, the next start finds the epoch in facts.Pending and proposes it again.
 // Until W9 only this host has the write; Set.lag is the age of the oldest such write. That lag,
@@ -54,9 +51,8 @@
 //	   Facts.Jump is in the store's log before the first of these blocks, and its removal comes after
 //	   the last one. So the newest mark stays even if no one needs its position.
 //
-// Lock order: Replica.mu, a clone's before its base's; those of the writer, the follower, the fetcher or
-// package move; Set.mu or that of package propose; the log's own lock. Only Replica.mu may be held while the local disk works.
-// No mutex is held while this host waits for the network or for an entry of the log. The log's lock
-// is held only to copy a volume's part of the state (Set.view). So a slow disk delays the volumes
-// that wait for it, and no group.
+// Lock order: Replica.mu, a clone's before its base's; that of package owner or readers; those of the writer, the follower, the fetcher or
+// package move; Set.mu or that of package propose; the log's own lock. Only Replica.mu may be held while the local disk works. No mutex is
+// held while this host waits for the network or for an entry of the log. The log's lock is held only to copy a volume's part of the state
+// (Set.view). So a slow disk delays the volumes that wait for it, and no group.
 package replica

@@ -39,9 +39,8 @@ import (
 //
 // Package core says which role the replica has, and when that changes.
 //
-// The Replica itself is the durable copy: its facts, its table and its role. Two parts act on it, each with state and
-// locks of its own. The writer serves guests while this host owns the volume. The follower brings the copy to the
-// positions that core.Retain names. Both get blocks from the host's one transfer.Fetcher.
+// The Replica itself is the durable copy: its facts, its table and its role. It makes no decisions about replication. It describes itself
+// to the two machines of package protocol (upkeep.go), and carries out their actions (actions.go).
 type Replica struct {
 	set   *Set
 	id    scstore.VolumeID

@@ -57,8 +57,8 @@ var errClosing = fmt.Errorf("this host is closing: %w", scstore.ErrClosed)
 // missing work. There is one kind of review for all causes:
 //
 //	an event of the log     ─┐                                   ┌─→ the role (core.Next)
-//	a timer, 250 ms         ─┼─ scheduleReview ─→ Replica.review ─┼─→ seals and commits (writer)
-//	background work ended   ─┘                                   └─→ what is kept (core.Retain, follower)
+//	a timer, 250 ms         ─┼─ scheduleReview ─→ Replica.review ─┼─→ seals, commits, flushes (protocol.Owner)
+//	background work ended   ─┘                                   └─→ what is kept and fetched (protocol.Copy)
 //
 // Two rules make this safe. A review acts on the state that this host has applied, never on the
 // reply to a proposal. And every proposal can be repeated, so a later review repeats one that was

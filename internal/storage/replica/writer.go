@@ -19,8 +19,8 @@ import (
 	"scstore/internal/storage/replica/protocol"
 )
 
-// writer serves a volume at its owner: it has the open volume and the device of the front ends, seals epochs,
-// and makes flushes wait for other sites. A tenure is the time from the grant of a fence to its loss.
+// writer serves a volume at its owner: it has the open volume and the device of the front ends, and it seals epochs.
+// A tenure is the time from the grant of a fence to its loss.
 type writer struct {
 	r *Replica
 

@@ -1,7 +1,7 @@
 // Package core has the rules by which a host acts on the replicated state. They are pure
 // functions of two values: a volume's part of that state (View), and this host's copy of the
-// volume (Here). The package has no goroutines, clock, disk or network. Package replica runs it on
-// a real host, and package sim in a simulated world.
+// volume (Here). The package has no goroutines, clock, disk or network. The state machines of package
+// protocol build on it, and have the rules for seals, flushes and the in-sync set.
 //
 // Retain decides which positions a host keeps and fetches, and what it gives up when space is short.
 //

@@ -51,8 +51,8 @@ type Retention struct {
 	Evict   []scstore.Position // maps whose blocks are a cache
 }
 
-// Retain decides what a host keeps of a volume. It is the only place where that is decided: the review of a
-// replica carries the result out, the simulation runs it, and volume info and df show its reasons.
+// Retain decides what a host keeps of a volume. It is the only place where that is decided: protocol.Copy
+// turns the result into actions, and volume info and df show its reasons.
 func Retain(v *View, h *Here, pressure Pressure) Retention {
 	var r Retention
 	r.chooseForm(v, h, pressure)
