@@ -35,41 +35,10 @@ func (s *Set) view(g meta.GroupID, id scstore.VolumeID) (v core.View, err error)
 // older one.
 func (r *Replica) view() (core.View, error) { return r.set.view(r.groupID(), r.id) }
 
-// review acts on the applied state, then starts the tasks that are due.
+// review acts on the applied state, then starts the tasks that are due. Those need other replicas, so they run without mu.
 func (r *Replica) review() {
-	var seal *protocol.SealByTime
-	gone := false
 	r.mu.Lock()
-	r.follower.next = jumpPlan{}
-	v, err := r.view()
-	if err == nil && v.Moved != 0 {
-		v, err = r.changeGroup(v)
-	}
-	if err == nil { // after an error, the next event or tick reviews it
-		r.writer.reviewStandby(&v)
-		switch gone = !v.Known; {
-		case gone && r.buried && v.Moved == 0:
-			r.unregister()
-		case !gone && r.buried && v.Live: // a new volume with this id, and a replica of its own
-		case !gone:
-			r.earlier = false
-			if r.takeRole(&v); v.Live && r.doubt == nil {
-				r.forks.keepUnknown(&v)
-			}
-			if !v.Live || r.doubt == nil { // in doubt, this host does not know whether it has writes to keep
-				r.forks.review(&v)
-			}
-			r.notifyWaiters()
-			r.reviews.idle.Store(true) // any event from here on resets it
-			if v.Live && r.doubt == nil {
-				seal = r.upkeep(&v)
-			} else {
-				r.owner.Step(protocol.Reviewed{OwnerState: r.writer.state(&v)}) // It ends the flushes that wait.
-				r.set.leases.Forget(r.id)
-				r.arrival.end()
-			}
-		}
-	}
+	seal, gone := r.reviewLocked()
 	r.mu.Unlock()
 	if gone {
 		r.forgetGone()
@@ -77,6 +46,47 @@ func (r *Replica) review() {
 	if seal != nil {
 		r.writer.sealByTime(*seal)
 	}
+}
+
+// reviewLocked returns the seal that is due, and whether the state has no record of the volume. mu is held.
+func (r *Replica) reviewLocked() (seal *protocol.SealByTime, gone bool) {
+	r.follower.next = jumpPlan{}
+	v, err := r.view()
+	if err == nil && v.Moved != 0 {
+		v, err = r.changeGroup(v)
+	}
+	if err != nil { // The next event or tick reviews the volume again.
+		return nil, false
+	}
+	r.writer.reviewStandby(&v)
+	if !v.Known {
+		if r.buried && v.Moved == 0 {
+			r.unregister()
+		}
+		return nil, true
+	}
+	if r.buried && v.Live { // This is a new volume with the same id, which has a replica of its own.
+		return nil, false
+	}
+
+	r.earlier = false
+	r.takeRole(&v)
+	reliable := v.Live && r.doubt == nil
+	if reliable {
+		r.forks.keepUnknown(&v)
+	}
+	if reliable || !v.Live { // In doubt, this host does not know whether it has writes to keep.
+		r.forks.review(&v)
+	}
+	r.notifyWaiters()
+	r.reviews.idle.Store(true) // Any event from here on resets that.
+	if reliable {
+		return r.upkeep(&v), false
+	}
+	r.owner.Step(protocol.Reviewed{OwnerState: r.writer.state(&v)}) // This ends the flushes that wait.
+	r.set.leases.Forget(r.id)
+	r.arrival.end()
+	return nil, false
 }
 
 // changeGroup follows the record of the volume to another group, once this host has applied its

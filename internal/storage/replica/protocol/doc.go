@@ -66,13 +66,15 @@
 //  1. Its epoch is in that history (P2).
 //  2. Every member of that set has the epoch, or a later committed one. A host that was a member when the flush was answered has it by
 //     P2. A host that became one later had the head then, and the head was not before that epoch (P3).
-//  3. The successor asks the hosts for their positions ([HoldsAsked]), and waits until the log has their reports of the newest one
-//     (core.Choose). It takes over without a loss only from a member of the set (verdict.Judge). So it continues from a position
-//     that has the flush.
+//  3. The successor (move.Mover.TakeOver) asks the hosts for their positions ([HoldsAsked]), and waits until the log has their
+//     reports of the newest one (core.Choose). It takes over without a loss only from a member of the set (verdict.Judge). So it
+//     continues from a position that has the flush.
 //
 // The word "committed" in P2 matters twice. A push may carry several epochs, of which the copy marks only the last. If that one is
 // never committed, the successor discards it, and with it the earlier epochs that the copy had in no other form. So a
 // confirmation counts only once the position that it names is in the history.
+//
+// If no member answers, a takeover may lose flushed writes. It then happens only within the loss that the placement allows, and says so.
 //
 // The old owner may still answer writes that it has not flushed. With automatic failover its lease ends before the revocation, and
 // otherwise those writes become a branch when it returns.
