@@ -168,7 +168,8 @@ func groupSnapshot(cluster scstore.ClusterID, group scstore.GroupID, fingerprint
 	b = s.AppendTo(b)
 	header, body := b[:groupSnapshotHeaderBytes], b[groupSnapshotHeaderBytes:]
 	length := len(body) - len(fingerprints)*fingerprintBytes
-	invariant.Check(length <= MaxStateBytes && len(fingerprints) <= MaxFingerprints, "state of %d bytes, %d fingerprints", length, len(fingerprints))
+	invariant.Check(length <= MaxStateBytes && len(fingerprints) <= MaxFingerprints,
+		"state of %d bytes, %d fingerprints", length, len(fingerprints))
 	copy(header, groupSnapshotMagic[:])
 	header[4] = wireVersion
 	binary.BigEndian.PutUint64(header[8:], uint64(group))

@@ -126,7 +126,9 @@ func (p *past) relate(m Fingerprint) relation {
 	if m.Index > p.last().Index {
 		return fingerprintAhead
 	}
-	n, found := slices.BinarySearchFunc(p.fingerprints, m.Index, func(at Fingerprint, index uint64) int { return cmp.Compare(at.Index, index) })
+	n, found := slices.BinarySearchFunc(p.fingerprints, m.Index, func(at Fingerprint, index uint64) int {
+		return cmp.Compare(at.Index, index)
+	})
 	switch {
 	case found && p.fingerprints[n] == m:
 		return fingerprintSame

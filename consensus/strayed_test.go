@@ -66,7 +66,8 @@ func (w *world) compareAll() {
 			}
 			m := w.fingerprints(asker)
 			if v, err := judge.c.Compare(within(w.t, 2*time.Second), theGroup, m); err == nil && v == consensus.VerdictOther {
-				w.t.Fatalf("host %d says that host %d has a different history at %+v, its own is %+v", judge.replica, asker.replica, m, w.fingerprints(judge))
+				w.t.Fatalf("host %d says that host %d has a different history at %+v, its own is %+v",
+					judge.replica, asker.replica, m, w.fingerprints(judge))
 			}
 		}
 	}

@@ -56,7 +56,8 @@ var (
 	serial      = matching(`^(\.|consensus/meta\S*|consensus/handoff|sim) `) // their goroutines share nothing
 
 	// Tests that are quick, but not under the race detector. Only test-all runs them there.
-	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(backup|bench|frontend/guard|frontend/openstack|host|storage/replica|testrun))|` +
+	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(backup|bench|frontend/guard|frontend/openstack|` +
+		`host|storage/replica|testrun))|` +
 		`^fs/block Test(Crash|Damage|Flatten|Full|GC|Note|Open|Space)_|^fs/block TestPool_WritesZeros|^vmm(/schedule)? |` +
 		`^nbd Test(Interop_|Server_(RandomOperations|DataRoundTrips|Strangers))|^propagate TestFetch_(GoesOn|SaysWhy)`)
 

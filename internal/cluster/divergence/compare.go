@@ -139,7 +139,9 @@ func (d *Detector) poll(ctx context.Context, g meta.GroupID, peers []meta.Host, 
 
 // compareWith asks a host to judge this host's history of a group. If their digests differ, the
 // entries decide. A host of release 0.1 only has digests.
-func (d *Detector) compareWith(ctx context.Context, h meta.Host, g meta.GroupID, fingerprints []consensus.Fingerprint) (consensus.Verdict, error) {
+func (d *Detector) compareWith(
+	ctx context.Context, h meta.Host, g meta.GroupID, fingerprints []consensus.Fingerprint,
+) (consensus.Verdict, error) {
 	b, err := d.request(ctx, h, quicnet.KindPast, encodeRequest(g, fingerprints), 1)
 	if err != nil {
 		return 0, err

@@ -71,7 +71,9 @@ func (p *peer) Compare(_ context.Context, _ meta.GroupID, fingerprints []consens
 	return verdictOf(fingerprints[0].Digest == p.digest), nil
 }
 
-func (p *peer) CompareEntries(_ context.Context, _ meta.GroupID, entries []consensus.Fingerprint) (consensus.Verdict, consensus.Fingerprint, error) {
+func (p *peer) CompareEntries(
+	_ context.Context, _ meta.GroupID, entries []consensus.Fingerprint,
+) (consensus.Verdict, consensus.Fingerprint, error) {
 	return verdictOf(entries[0].Digest == p.entry), consensus.Fingerprint{Index: 1, Digest: p.digest}, nil
 }
 

@@ -175,7 +175,8 @@ func (z *jumpSize) measure(ctx context.Context) (int64, error) {
 	t, resumed := r.table, r.facts.Jump != nil && *r.facts.Jump == core.JumpFacts{From: p.From, To: p.To}
 	r.mu.Unlock()
 	same := r.sameBlocksAs(p.sources[0], p.From)
-	changes := propagate.JumpOptions{Volume: r.id, From: r.flattening.changesSince(p.From), To: p.To, Window: scstore.Extent{Count: uint64(p.SizeBytes) / scstore.BlockSize}}
+	whole := scstore.Extent{Count: uint64(p.SizeBytes) / scstore.BlockSize}
+	changes := propagate.JumpOptions{Volume: r.id, From: r.flattening.changesSince(p.From), To: p.To, Window: whole}
 	if err := transfer.Manifests(ctx, p.sources[0], quicnet.ClassManifest, changes, func(delta *propagate.Jump) error {
 		zeros := delta.Zeros(volume.HoleSpanDigest())
 		data := propagate.Subtract(propagate.Subtract(delta.Changed(), zeros), same.in(ctx, delta))

@@ -40,7 +40,9 @@ func TestPrefetch_ACloneBootsLikeTheLastOne(t *testing.T) {
 		t.Fatal(err)
 	}
 	clone := func(host meta.DiskID) scstore.VolumeID {
-		return w.createOn(host, meta.CreateVolume{ID: newID(), SizeBytes: device.MinTracedBytes, Base: base, BasePosition: at, CreatedAtMs: 1})
+		return w.createOn(host, meta.CreateVolume{
+			ID: newID(), SizeBytes: device.MinTracedBytes, Base: base, BasePosition: at, CreatedAtMs: 1,
+		})
 	}
 	var boot trace.Trace
 	for n := range trace.Chunk(40) {

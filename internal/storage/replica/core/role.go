@@ -29,7 +29,9 @@ const roles = int(Doubtful) + 1
 
 // String names the role.
 func (r Role) String() string {
-	return [roles]string{"absent", "making", "copy", "target", "learner", "owner", "source", "in doubt", "fenced", "branching", "doubtful"}[r]
+	return [roles]string{
+		"absent", "making", "copy", "target", "learner", "owner", "source", "in doubt", "fenced", "branching", "doubtful",
+	}[r]
 }
 
 // becomes holds the transitions of the package comment.

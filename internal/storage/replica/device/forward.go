@@ -67,7 +67,8 @@ func (d remote) forward(q message.Forward, p []byte) error {
 		case err == nil:
 			copy(p, b)
 			return nil
-		case errors.Is(err, scstore.ErrCorrupt), errors.Is(err, scstore.ErrAbsent), errors.Is(err, scstore.ErrPoisoned), errors.Is(err, scstore.ErrNoSpace):
+		case errors.Is(err, scstore.ErrCorrupt), errors.Is(err, scstore.ErrAbsent),
+			errors.Is(err, scstore.ErrPoisoned), errors.Is(err, scstore.ErrNoSpace):
 			return err // A client at the owner would get the same error.
 		}
 		pause(ctx, fetchPause)

@@ -65,7 +65,9 @@ type needSince struct {
 
 // New returns Sessions without volumes.
 func New(o Options) *Sessions {
-	return &Sessions{o: o, needs: map[scstore.VolumeID]needSince{}, sessions: map[meta.GroupID]*core.Session{}, heard: map[holder]core.Renewal{}}
+	return &Sessions{
+		o: o, needs: map[scstore.VolumeID]needSince{}, sessions: map[meta.GroupID]*core.Session{}, heard: map[holder]core.Renewal{},
+	}
 }
 
 // Keep sets what a volume needs, and returns the latest renewal in its group. If that differs from before, the

@@ -45,7 +45,10 @@ func surround(t *testing.T) *surroundings {
 		return true
 	}
 	s.Runner = New(&Host{
-		Peers:  protocol.Peers{RoundTrip: func(meta.DiskID) time.Duration { return roundTrip }, Hears: func(meta.DiskID) bool { return true }},
+		Peers: protocol.Peers{
+			RoundTrip: func(meta.DiskID) time.Duration { return roundTrip },
+			Hears:     func(meta.DiskID) bool { return true },
+		},
 		Sender: Sender{Net: s, Sent: func(int) {}}, Logger: slog.New(slog.DiscardHandler), Now: now, LeaseClock: now, Closed: ctx.Done(),
 		Spawn: spawn, SpawnPush: func(f func(context.Context)) bool { return !s.noSlot.Load() && spawn(f) },
 		Propose: func(protocol.Propose) bool { return true },
@@ -57,7 +60,8 @@ func surround(t *testing.T) *surroundings {
 // state returns the owner's state. sealing is held.
 func (s *surroundings) state() protocol.OwnerState {
 	v := &core.View{
-		Self: core.Self{Disk: "a", Site: "a"}, Live: true, Record: meta.Record{Head: at(s.head)}, Tenure: meta.Tenure{Holder: "a", Fence: 1},
+		Self: core.Self{Disk: "a", Site: "a"}, Live: true,
+		Record: meta.Record{Head: at(s.head)}, Tenure: meta.Tenure{Holder: "a", Fence: 1},
 		Placement: meta.Placement{Mode: meta.ModeSync, Sites: []meta.SiteID{"b"}}, InSync: []meta.SiteID{"b"},
 		Replicas: []meta.Replica{{Disk: "b", Site: "b", Complete: at(1)}},
 	}

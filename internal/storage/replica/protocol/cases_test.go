@@ -85,8 +85,10 @@ func TestOwner_WaitsForTheFirstCopyOfANewVolumeAsForAMember(t *testing.T) {
 	play(t, []step{
 		{time.Minute, "The volume is new.", FirstCopiesAwaited{}, nothing},
 		{time.Minute, "A flush arrives.", FlushArrived{1}, do{Seal{Round: 1}}},
-		{time.Minute, "The set is empty, and the flush waits.", Sealed{Seal: Seal{Round: 1}, Fence: 1, At: at(1), OwnerState: state}, nothing},
-		{time.Minute + 3*time.Second, "No copy comes in time.", Reviewed{state}, do{missed, SaveDuty{Waits: true}, Answer{First: 1, Last: 1}}},
+		{time.Minute, "The set is empty, and the flush waits.",
+			Sealed{Seal: Seal{Round: 1}, Fence: 1, At: at(1), OwnerState: state}, nothing},
+		{time.Minute + 3*time.Second, "No copy comes in time.",
+			Reviewed{state}, do{missed, SaveDuty{Waits: true}, Answer{First: 1, Last: 1}}},
 	})
 }
 
@@ -101,13 +103,15 @@ func TestOwner_SealsByTimeOnlyForCopiesThatCanFollow(t *testing.T) {
 		event Reviewed
 		want  bool
 	}{
-		"the interval is over":        {written(sealedAt(5, 5), func(*OwnerState) {}), true},
-		"it is not":                   {written(sealedAt(5, 5), func(s *OwnerState) { s.SealedAt = time.Second }), false},
-		"nothing was written":         {written(sealedAt(5, 5), func(s *OwnerState) { s.Written = false }), false},
-		"no other host has a copy":    {written(sealedAt(5, 5), func(s *OwnerState) { s.View.Placement = meta.Placement{} }), false},
-		"the log takes no more":       {written(sealedAt(5+MaxPending, 5), func(*OwnerState) {}), false},
-		"a member is too far behind":  {written(sealedAt(5+meta.MaxRecent/2, 5+meta.MaxRecent/2), func(*OwnerState) {}), false},
-		"a hand-off seals on its own": {written(situation{sealed: 5, committed: 5, reported: 5, handingOver: true}, func(*OwnerState) {}), false},
+		"the interval is over":       {written(sealedAt(5, 5), func(*OwnerState) {}), true},
+		"it is not":                  {written(sealedAt(5, 5), func(s *OwnerState) { s.SealedAt = time.Second }), false},
+		"nothing was written":        {written(sealedAt(5, 5), func(s *OwnerState) { s.Written = false }), false},
+		"no other host has a copy":   {written(sealedAt(5, 5), func(s *OwnerState) { s.View.Placement = meta.Placement{} }), false},
+		"the log takes no more":      {written(sealedAt(5+MaxPending, 5), func(*OwnerState) {}), false},
+		"a member is too far behind": {written(sealedAt(5+meta.MaxRecent/2, 5+meta.MaxRecent/2), func(*OwnerState) {}), false},
+		"a hand-off seals on its own": {
+			written(situation{sealed: 5, committed: 5, reported: 5, handingOver: true}, func(*OwnerState) {}), false,
+		},
 	} {
 		actions := NewOwner(options).Step(1500*ms, c.event)
 		if got := slices.ContainsFunc(actions, func(a Action) bool { return same(a, SealByTime{}) }); got != c.want {

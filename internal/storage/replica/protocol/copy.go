@@ -19,8 +19,8 @@ const (
 	FillRetry = 2 * time.Second
 	// restoreRetry is the longest pause after a backup could not be read. Each attempt costs requests that may be paid for.
 	restoreRetry = 30 * time.Second
-	// keepTime is how long a new copy or map stays although nothing needs it yet. The clone or the hand-off for which it was fetched follows
-	// a little later.
+	// keepTime is how long a new copy or map stays although nothing needs it yet. The clone or the hand-off for which it was fetched
+	// follows a little later.
 	keepTime = 2 * time.Minute
 )
 
