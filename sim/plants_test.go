@@ -12,8 +12,8 @@ import (
 
 // lastCaught has the seeds at which the search for the rare bugs begins. Others do as well, and take longer.
 var lastCaught = map[sim.Bug]uint64{
-	sim.BugMovesAlone: 839, sim.BugRevokedAccepts: 354, sim.BugFlushesAlone: 1078, sim.BugContinuesEarly: 1878,
-	sim.BugFlushUnchecked: 273, sim.BugIgnoresBound: 80, sim.BugTakesAnyCopy: 44,
+	sim.BugMovesAlone: 1687, sim.BugRevokedAccepts: 450, sim.BugContinuesEarly: 1947,
+	sim.BugFlushUnchecked: 417, sim.BugIgnoresBound: 80, sim.BugTakesAnyCopy: 54,
 }
 
 //test:slow

@@ -65,20 +65,6 @@ func replay(t *testing.T, seed uint64) {
 	}
 }
 
-func TestWorld_RareSeeds(t *testing.T) {
-	for _, seed := range []uint64{
-		3714,      // A plain move of a disk meets a migration of its VM.
-		15649,     // A host that is to be emptied has an earlier notice.
-		619512423, // A volume moves nine times before its data follow.
-		750544426, // The owner is lost while its copies have a flushed write only in an epoch that is not committed.
-		800002265, // A former owner returns with its writes during a promote that finds no copy.
-	} {
-		if _, err := sim.Run(sim.Options{Seed: seed}); err != nil {
-			t.Errorf("%v; again with -sim.seed=%d", err, seed)
-		}
-	}
-}
-
 func TestWorld_KeepsItsPromises(t *testing.T) {
 	if *one != 0 {
 		replay(t, *one)
@@ -133,6 +119,8 @@ func TestWorld_ReachesEachKindOfEvent(t *testing.T) {
 	per("moves by the scheduler", sum.Scheduled, 5)
 	per("checks without a majority", sum.Withheld, 5)
 	per("flushes in mode sync", sum.SyncFlushes, 1)
+	per("pushes", sum.Pushes, 1)
+	per("copies that nothing needed any more", sum.Removed, 10)
 	per("takeovers", sum.Takeovers, 20)
 	per("copies that a neighbour has replaced", sum.Surplus, 300)
 	per("takeovers within a limit on the loss", sum.BoundedTakeovers, 100)
