@@ -23,6 +23,9 @@ import (
 // MaxPushes limits the pushes in flight, of all volumes.
 const MaxPushes = 256
 
+// forSyncCopies names the wait of a command for the in-sync set.
+var forSyncCopies = retry.For{What: "the copies of a sync placement", Err: scstore.ErrUnreachable}
+
 // newOwnerHost returns what the runners of package owner need from this host.
 func (s *Set) newOwnerHost() *owner.Host {
 	probe := func(ctx context.Context, to meta.DiskID, id scstore.VolumeID) error {
@@ -122,7 +125,7 @@ func (s *Set) FlushToSites(ctx context.Context, id scstore.VolumeID) error {
 	if err != nil || v.Placement.Mode != meta.ModeSync {
 		return err
 	}
-	ctx, end := retry.Wait(ctx, retry.For{What: "the copies of a sync placement", Err: scstore.ErrUnreachable})
+	ctx, end := retry.Wait(ctx, forSyncCopies)
 	defer end()
 	return r.owner.Flush(ctx)
 }

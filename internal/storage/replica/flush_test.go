@@ -3,6 +3,7 @@ package replica
 import (
 	"bytes"
 	"errors"
+	"fmt"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -77,6 +78,51 @@ func TestFlush_TooLargeForAPushIsFetchedAtOnce(t *testing.T) {
 			if !bytes.HasPrefix(w.hosts["B"].read(vol), data) {
 				t.Fatalf("the copy lacks write %d", n)
 			}
+		}
+	})
+}
+
+// The log forgets a position that no host has reported after meta.MaxRecent further epochs, and a successor cannot continue from it then.
+func TestFlush_SurvivesManyEpochsWhileItsCopyIsCutOff(t *testing.T) {
+	inVirtualTime(t, 2, func(t *testing.T, w *world) {
+		owner, successor := w.hosts["A"], w.hosts["B"]
+		w.createInSync()
+		var isolated atomic.Bool
+		isolated.Store(true)
+		w.refusing(func(from meta.DiskID, _ meta.Op) error {
+			if from == successor.disk && isolated.Load() {
+				return scstore.ErrNoMajority
+			}
+			return nil
+		})
+		owner.put(vol, 1, 0)
+		flushed := owner.read(vol)[:scstore.BlockSize]
+		if err := owner.device(vol).Flush(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		w.cut("A", "B")
+
+		taken := 0
+		for n := range 2 * meta.MaxRecent {
+			owner.put(vol, uint64(2+n), 4<<20)
+			_, err := owner.set.Snapshot(t.Context(), vol, fmt.Sprint("s", n), nil)
+			if err == nil {
+				taken++
+			} else if !errors.Is(err, scstore.ErrUnreachable) {
+				t.Fatal(err)
+			}
+		}
+		if taken == 0 {
+			t.Error("no snapshot was taken while the copy was cut off")
+		}
+
+		owner.close()
+		isolated.Store(false)
+		if _, err := successor.set.Promote(t.Context(), vol, successor.disk, PromoteOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		if !bytes.HasPrefix(successor.read(vol), flushed) {
+			t.Error("a flushed write is lost")
 		}
 	})
 }

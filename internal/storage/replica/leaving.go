@@ -149,6 +149,9 @@ func (w *writer) last(ctx context.Context) (core.Point, error) {
 	if _, _, err := w.sealLocked(ctx, sealOptions{unhashed: r.owner.Waits()}); err != nil {
 		return core.Point{}, err
 	}
+	if err := w.awaitMembers(ctx); err != nil { // The next owner seals its first epoch before it has heard from them.
+		return core.Point{}, err
+	}
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v, err := r.view()

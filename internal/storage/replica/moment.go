@@ -92,6 +92,11 @@ func (m *momentSeal) seal(ctx context.Context) ([]meta.Op, error) {
 			m.unwritten = append(m.unwritten, r)
 		}
 	}
+	for _, r := range written { // A seal that waited later would keep the guest of the others waiting at their marks.
+		if err := r.writer.awaitMembers(ctx); err != nil {
+			return nil, err
+		}
+	}
 	errs := make([]error, len(written))
 	m.arrived.Add(len(written))
 	var seals sync.WaitGroup

@@ -12,6 +12,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/device"
+	"scstore/internal/storage/replica/protocol"
 )
 
 // Recorder seals volumes for restore points. Package history decides when, and proposes the points.
@@ -134,7 +135,7 @@ func (w *writer) mayRecord() error {
 		return errStillFetching
 	case r.source != nil:
 		return fmt.Errorf("a move is under way: %w", scstore.ErrBusy)
-	case !joins || r.owner.Outruns(&v, r.facts.Head):
+	case !joins || r.owner.Outruns(&v, r.facts.Head, protocol.RoutineLead):
 		return fmt.Errorf("its last writes still wait for the cluster's majority, or for a copy: %w", scstore.ErrBusy)
 	}
 	return nil

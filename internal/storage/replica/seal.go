@@ -49,6 +49,8 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 	missing := r.lacksBlocks()
 	unsaved, refused := r.unsaved, r.notWritten()
 	state, _ := r.view() // after an error nothing is hashed, which is always allowed
+	// After a hand-off, the members have confirmed their positions only to the former owner. That one has left room for one more epoch.
+	tooFarAhead := head.Position.Fence == r.facts.Fence && r.owner.Outruns(&state, head.Position, protocol.MaxLead)
 	r.mu.Unlock()
 	switch {
 	case v == nil || d == nil:
@@ -60,6 +62,11 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 			return head, false, r.save()
 		}
 		return head, false, nil
+	case tooFarAhead:
+		if err := w.awaitMembers(ctx); err != nil {
+			return core.Point{}, false, err
+		}
+		return w.sealLocked(ctx, how)
 	}
 	written, undo := w.beginSeal(d)
 	m, err := w.sealVolume(ctx, v, volume.SealOptions{
@@ -98,6 +105,21 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 		return p, true, r.saveForFlush()
 	}
 	return p, true, r.save()
+}
+
+// awaitMembers waits until one more epoch would leave no member of the in-sync set too far behind: invariant P7 of package protocol.
+// Replica.mu is not held.
+func (w *writer) awaitMembers(ctx context.Context) error {
+	r := w.r
+	ctx, end := retry.Wait(ctx, forSyncCopies)
+	defer end()
+	return r.wait(ctx, func() (bool, error) {
+		v, err := r.view()
+		if err != nil {
+			return false, err
+		}
+		return w.volume == nil || !r.owner.Outruns(&v, r.facts.Head, protocol.MaxLead), nil
+	})
 }
 
 // beginSeal moves the count and the age of the open writes to the epoch that is about to be sealed. undo moves them back.

@@ -241,8 +241,8 @@ func (r *Runner) Confirmed(v *core.View, disk meta.DiskID) scstore.Position {
 }
 
 // Outruns is protocol.Owner.Outruns.
-func (r *Runner) Outruns(v *core.View, head scstore.Position) bool {
+func (r *Runner) Outruns(v *core.View, head scstore.Position, lead scstore.Epoch) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	return r.machine.Outruns(v, head)
+	return r.machine.Outruns(v, head, lead)
 }

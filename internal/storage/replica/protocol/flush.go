@@ -72,8 +72,7 @@ func borrows(v *core.View, confirmed core.Confirmed) bool {
 }
 
 const (
-	// maxRounds is how many rounds of a volume overlap, so that a flush seldom waits for the end of an earlier one. Together with the
-	// epochs that are sealed by time (see Outruns), they are fewer than the log remembers.
+	// maxRounds is how many rounds of a volume overlap, so that a flush seldom waits for the end of an earlier one.
 	maxRounds = 4
 	// maxRoundGap limits the time between the beginnings of two rounds.
 	maxRoundGap = 100 * time.Millisecond

@@ -24,7 +24,7 @@ func (o *Owner) sealByTime(s *OwnerState) {
 	switch {
 	case h.Role != core.Owner, !s.HasDevice, !needed:
 	case !v.Followed() && !lacksHeadMark(h): // No other host would fetch the epoch.
-	case o.now-s.SealedAt < o.options.SealInterval, len(h.Pending) >= MaxPending, o.Outruns(v, h.Head):
+	case o.now-s.SealedAt < o.options.SealInterval, len(h.Pending) >= MaxPending, o.Outruns(v, h.Head, RoutineLead):
 	default:
 		o.emit(SealByTime{Together: v.Together, Uncredited: v.Uncredited})
 	}
@@ -43,10 +43,17 @@ func lacksHeadMark(h *core.Here) bool {
 	return h.Head != scstore.Position{} && meta.Reincarnated(h.Head.Fence, h.Fence) && !h.Marked(h.Head)
 }
 
-// Outruns reports whether one more epoch after head could make the log forget a position that a member of the in-sync set has and has not
-// reported. A successor could not continue from that position then.
-func (o *Owner) Outruns(v *core.View, head scstore.Position) bool {
-	const lead = meta.MaxRecent / 2
+// The log forgets a position that no host has reported once it has meta.MaxRecent later ones, and a successor cannot continue from a
+// forgotten position. So the owner's head may lead each member of the in-sync set only by so many epochs (P7).
+const (
+	// RoutineLead is the limit for seals by time and for restore points. It leaves room for flushes and commands.
+	RoutineLead = meta.MaxRecent / 2
+	// MaxLead is the limit for all seals.
+	MaxLead = meta.MaxRecent - 1
+)
+
+// Outruns reports whether one more epoch after head would lead a member of the in-sync set by more than a limit.
+func (o *Owner) Outruns(v *core.View, head scstore.Position, lead scstore.Epoch) bool {
 	known := copies{v, o.set.confirmed}
 	return head.Epoch > lead && slices.ContainsFunc(known.members(), func(m Mirror) bool {
 		_, has := known.reached(m)
