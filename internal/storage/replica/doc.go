@@ -1,6 +1,6 @@
 // Package replica manages one host's copies of volumes. It is the shell around package protocol, which decides when epochs are sealed,
-// when flushes are answered, and how a copy follows its owner. This package carries those actions out on the store, the log and the
-// network. It also creates, removes and rolls back volumes. Subpackages have the parts that can be read alone:
+// when flushes in mode sync are answered, and how a copy follows its owner. This package carries those actions out on the store,
+// the log and the network. It also creates, removes and rolls back volumes. Subpackages have the parts that can be read alone:
 //
 //	protocol  the write path, as two state machines. Start here
 //	core      the roles of a host, and what it keeps
@@ -35,7 +35,7 @@
 //
 // # Invariants
 //
-//	I1 A mark TagSealed(p) of a table shows the volume at position p. Facts.Holds lists the marks
+//	I1 The mark table.Tag(p) of a table shows the volume at position p. Facts.Holds lists the marks
 //	   without missing blocks.
 //	I2 Facts are on stable storage before this host sends anything that depends on them. For
 //	   example, it writes Facts.Draining before it sends RELEASE.
@@ -51,8 +51,8 @@
 //	   Facts.Jump is in the store's log before the first of these blocks, and its removal comes after
 //	   the last one. So the newest mark stays even if no one needs its position.
 //
-// Lock order: Replica.mu, a clone's before its base's; that of package owner or readers; those of the writer, the follower, the fetcher or
-// package move; Set.mu or that of package propose; the log's own lock. Only Replica.mu may be held while the local disk works. No mutex is
-// held while this host waits for the network or for an entry of the log. The log's lock is held only to copy a volume's part of the state
-// (Set.view). So a slow disk delays the volumes that wait for it, and no group.
+// Lock order: Replica.mu, a clone's before its base's; that of package owner or readers; those of the writer, the follower, a jump, the
+// fetcher or package move; Set.mu or that of package propose; the log's own lock. Only Replica.mu and a jump's may be held while the local
+// disk works. No mutex is held while this host waits for the network or for an entry of the log. The log's lock is held only to copy a
+// volume's part of the state (Set.view). So a slow disk delays the volumes that wait for it, and no group.
 package replica

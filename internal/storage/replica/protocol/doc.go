@@ -3,7 +3,8 @@
 // They have no I/O, clock or goroutines, so package replica runs them on a real host, and package sim runs the same code
 // in simulated worlds. protocol_test.go shows the usual cases as tables of events and actions.
 //
-// [MayAnswerFlush] decides when a flush may be answered. The section on takeovers says why that is enough.
+// [MayAnswerFlush] decides when a flush in mode sync may be answered. The section on takeovers says why that is enough. In the other
+// modes a flush needs only the owner's disk, and never gets here. ARCHITECTURE.md has the vocabulary.
 //
 // # The obvious design, and why it fails
 //
@@ -23,11 +24,12 @@
 // The owner collects writes in epochs. A seal ends the open epoch, and gives the volume's content a position: a fence and an
 // epoch's number. Copies move from one position to a later one, so each of them shows a disk that has existed.
 //
-// The replicated log records three things: which host may write (the fence), which positions are committed (the history),
-// and which copies have every flushed write (the in-sync set). The blocks never enter the log.
+// The replicated log records three things: which host may write (the fence), which positions are committed (the history, whose newest
+// position is the head), and which copies have every flushed write (the members of the in-sync set). The blocks never enter the log.
+// A member is one host. In a cluster with early releases it is a site, for which any of its copies may confirm ([Mirror]).
 //
 // In mode async the owner seals once a second, and proposes the epoch. A copy sees the commit, pins that position so that
-// the other hosts keep it, fetches the changes, and reports the position to the log. A flush waits for none of that.
+// the other hosts keep it, fetches the changes (a jump), and reports the position to the log. A flush waits for none of that.
 //
 // In mode sync a flush does wait, so it takes a shorter way. The owner pushes the epoch while the log is still committing it:
 //
@@ -35,7 +37,7 @@
 //	flush -------> Seal (one sync of the disk)
 //	               Propose --------------------> commits the epoch
 //	               Push ------------------------------------------------> StorePush (one sync of the disk)
-//	               <---------------------------- Reviewed                 |
+//	               <---------------------------- Reviewed (it is applied) |
 //	               <----------------------------------------------------- AnswerPush
 //	<------------- Answer, if MayAnswerFlush
 //
@@ -46,29 +48,34 @@
 //
 //	P1 A position names one content. An epoch is on the owner's stable storage before it is proposed or pushed, and after a crash
 //	   it is proposed again unchanged.
-//	P2 A flush is answered only when its epoch is committed, and every member of the in-sync set has that epoch, or a later
-//	   committed one, on stable storage.
+//	P2 In mode sync, a flush is answered only when its epoch is committed, and every member of the in-sync set has that epoch, or a
+//	   later committed one, on stable storage. After a move it also waits until two sites have the blocks that the owner still lacks.
 //	P3 The in-sync set changes only by entries of the log. The owner waits for a member until it has applied the entry that removes
 //	   it. The log admits a copy only if that has reported the head, and the owner asks for that only after the log has all writes
 //	   from before it began to wait for copies.
-//	P4 A copy tells a successor its positions only after it durably refuses the old fence, and it stores no push under a fence
-//	   that it refuses. An owner answers no flush under such a fence either.
+//	P4 Once a fence is revoked, a copy tells a successor its positions only after it durably refuses that fence. It stores no push
+//	   under a fence that it refuses, and an owner answers no flush under such a fence (Owner.isFlushed).
 //	P5 A host keeps its pin on a position for as long as it fetches or reads that position from other hosts. The pin of a jump stays
 //	   until the log has the report of its end.
 //	P6 The machines act on the state that this host has applied, never on the reply to a proposal. Every proposal may be lost or
 //	   repeated.
+//	P7 The log remembers only the latest epochs and the reported ones. So no epoch is sealed that would make it forget a member's
+//	   newest position ([Owner.Outruns]).
 //
 // # Why a takeover loses nothing
 //
-// A takeover begins with an entry that revokes the owner's fence. The log then refuses the old owner's commits and its changes of
-// the in-sync set, so the history and the set are final. Take any flush that the old owner has answered, or will ever answer.
+// The promise is about flushed writes in mode sync, and needs one member of the in-sync set that has survived.
 //
-//  1. Its epoch is in that history (P2).
+// The successor (move.Mover.TakeOver) first asks the hosts for their positions, only to see whether a takeover is worth beginning. Then
+// it commits an entry that revokes the owner's fence. From there on the log refuses the old owner's commits and its changes of the in-sync
+// set, so the history is final and the set can only shrink. Take any flush that the old owner has answered, or will ever answer.
+//
+//  1. Its epoch is in that history (P2). If it is from before the volume had mode sync, it was committed before any copy joined (P3).
 //  2. Every member of that set has the epoch, or a later committed one. A host that was a member when the flush was answered has it by
 //     P2. A host that became one later had the head then, and the head was not before that epoch (P3).
-//  3. The successor (move.Mover.TakeOver) asks the hosts for their positions ([HoldsAsked]), and waits until the log has their
-//     reports of the newest one (core.Choose). It takes over without a loss only from a member of the set (verdict.Judge). So it
-//     continues from a position that has the flush.
+//  3. The log still knows the member's position (P7), so it accepts a report of it.
+//  4. The successor asks the hosts again ([HoldsAsked]), and waits until the log has their reports of the newest position (core.Choose).
+//     It claims to have lost nothing only if a member has answered (verdict.Judge). So it continues from a position that has the flush.
 //
 // The word "committed" in P2 matters twice. A push may carry several epochs, of which the copy marks only the last. If that one is
 // never committed, the successor discards it, and with it the earlier epochs that the copy had in no other form. So a
@@ -76,8 +83,11 @@
 //
 // If no member answers, a takeover may lose flushed writes. It then happens only within the loss that the placement allows, and says so.
 //
-// The old owner may still answer writes that it has not flushed. With automatic failover its lease ends before the revocation, and
-// otherwise those writes become a branch when it returns.
+// A promote by a person takes the same steps, but asks for no verdict: it continues from the best position that it finds, and reports
+// what that lacks.
+//
+// The old owner may have writes that were never flushed. They become a branch, a volume of their own, when it returns. With automatic
+// failover it also stops answering requests before the revocation, because its lease ends (device.Handle.Flush waits for that lease).
 //
 // # What a flush costs
 //
