@@ -3,10 +3,12 @@ package replica
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/order"
 	"scstore/internal/storage/replica/core"
 )
 
@@ -64,6 +66,8 @@ func (w *writer) learn(ctx context.Context, g meta.GroupID, fence scstore.Fence,
 		if err == nil {
 			from = w.holders(&v)
 		}
+		hears := r.set.o.Hears // After a promote the lost owner is among them, and a question to it would wait for its timeout.
+		slices.SortStableFunc(from, func(a, b meta.DiskID) int { return order.TrueFirst(hears(a), hears(b)) })
 		for _, disk := range from {
 			if err = w.learnFrom(ctx, g, disk, fence, start); err == nil {
 				return

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -91,6 +92,33 @@ func TestPromote_ReportsWhatIsLostAndTheOldOwnersBranchHoldsIt(t *testing.T) {
 		})
 		a.shows(vol, merged(o.kept, map[uint64]uint64{6: 0, 7: 50, 200: 0}))
 		a.same(opened, merged(o.kept, o.lost, map[uint64]uint64{7: 0}))
+	})
+}
+
+func TestPromote_TheNewOwnerDoesNotAskASilentHostForTheMap(t *testing.T) {
+	inVirtualTime(t, 3, func(t *testing.T, w *world) {
+		a, b, c := w.hosts["A"], w.hosts["B"], w.hosts["C"]
+		w.createInSync()
+		a.put(vol, 1, 0)
+		want := a.read(vol)
+		if err := a.device(vol).Flush(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		w.cut("A", "B") // C can still reach A, so that its questions are counted.
+		a.silent.Store(true)
+		if _, err := b.set.Promote(t.Context(), vol, c.disk, PromoteOptions{}); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		if !bytes.Equal(c.read(vol), want) {
+			t.Error("the new owner shows other bytes")
+		}
+		w.mu.Lock()
+		defer w.mu.Unlock()
+		if n := w.opened[[2]meta.DiskID{c.disk, a.disk}]; n > 0 {
+			t.Errorf("it has opened %d streams to the silent host", n)
+		}
 	})
 }
 
