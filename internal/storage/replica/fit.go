@@ -53,6 +53,12 @@ func (f *follower) lacking() *lack {
 	return f.lack
 }
 
+// tooFull reports whether the copy lacks space, and the disk has less than it has needed.
+func (f *follower) tooFull() bool {
+	l := f.lacking()
+	return l != nil && f.r.set.space.Unreserved().ForWork() < l.needs
+}
+
 // waitsForSpace reports whether the last jump did not fit, and the next attempt is not due yet. Replica.mu is held.
 func (f *follower) waitsForSpace() bool {
 	return f.lacking() != nil && !f.r.copy.MayFetch(f.r.set.now())

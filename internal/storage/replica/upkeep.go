@@ -35,7 +35,7 @@ func (r *Replica) copyState(v *core.View) protocol.CopyState {
 		View: v, Here: r.hereWithUses(v), Pressure: r.pressure.at(r.set.now()), Work: r.work(),
 		Unsaved: r.unsaved, SizeBytes: r.size(), Based: r.flattening.based(), HasClones: r.table != nil && r.table.HasClones(),
 		Reads: r.readers.Reads(), Borrows: r.readers.Borrows(), Refetches: r.follower.cache.hasNewer(),
-		Reserved: r.arrival.work != nil, ReservedUntil: r.arrival.until,
+		TooFull: r.follower.tooFull(), Reserved: r.arrival.work != nil, ReservedUntil: r.arrival.until,
 		BaseComplete: r.baseComplete, HasBase: r.set.hasBase,
 	}
 }

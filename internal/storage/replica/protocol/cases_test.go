@@ -143,6 +143,31 @@ func TestCopy_PinsWhatItReadsFromOtherHostsUntilTheReaderHasGone(t *testing.T) {
 	})
 }
 
+func TestCopy_FetchesAtOnceWhenItHasRoomAgain(t *testing.T) {
+	behind := func(tooFull bool) CopyReviewed {
+		s := situation{committed: 6, reported: 5, stored: 5, pinned: 6}.copy()
+		s.Here.LacksSpace, s.TooFull = true, tooFull
+		return CopyReviewed{s}
+	}
+	fetches := func(actions []Action) bool {
+		return slices.ContainsFunc(actions, func(a Action) bool { _, is := a.(Fetch); return is })
+	}
+	c := NewCopy(options)
+	for range 10 {
+		c.Step(0, FetchFailed{})
+	}
+	if fetches(c.Step(time.Second, behind(true))) {
+		t.Error("it fetches during its pause, although the disk is still full")
+	}
+	if !fetches(c.Step(2*time.Second, behind(false))) {
+		t.Error("it does not fetch, although there is room")
+	}
+	c.Step(3*time.Second, FetchFailed{})
+	if fetches(c.Step(4*time.Second, behind(false))) {
+		t.Error("it does not pause after the room has turned out to be too small")
+	}
+}
+
 func TestCopy_LeavesOnlyAfterTheLogHasReleasedIt(t *testing.T) {
 	unplaced := func(change func(*CopyState)) CopyReviewed {
 		s := situation{committed: 5, reported: 5, stored: 5}.copy()

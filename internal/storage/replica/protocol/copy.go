@@ -37,6 +37,7 @@ type Copy struct {
 
 	failures   int // So many fetches in a row have failed.
 	fetchAfter time.Duration
+	tooFull    bool          // This is CopyState.TooFull of the last review.
 	unreported bool          // A fetch has brought a position since the last report.
 	behind     time.Duration // The host has known of a newer position than its own since then, or this is 0.
 	neighbour  timedPosition // The copy expects this position from another host of its site.

@@ -140,6 +140,7 @@ type CopyState struct {
 	Based     bool // The table or the facts still refer to a base.
 	HasClones bool // Another table of this host is based on this one.
 	Refetches bool // Blocks that were read here have changed since, and are worth fetching again.
+	TooFull   bool // The copy's last fetch did not fit, and the disk still has less room than that has needed.
 
 	// Reserved says that space is reserved for the volume's arrival. It stays until ReservedUntil, even if the log knows of no move.
 	Reserved      bool

@@ -18,6 +18,7 @@ func (c *Copy) upkeep(state CopyState) {
 
 	c.followRecord(s)
 	c.noteInvitation(s.View)
+	c.noteRoom(s)
 	c.retention = c.Retain(c.now, s.View, &s.Here, s.Pressure)
 
 	c.giveUpPositions(s)
@@ -87,6 +88,14 @@ func (c *Copy) noteInvitation(v *core.View) {
 		c.invited = scstore.Position{}
 		c.KeepForNow(c.now)
 	}
+}
+
+// noteRoom ends the pause after a fetch that did not fit as soon as there is room for it, because flushes may be waiting for this copy.
+func (c *Copy) noteRoom(s *CopyState) {
+	if c.tooFull && !s.TooFull {
+		c.fetchAfter = c.now
+	}
+	c.tooFull = s.TooFull
 }
 
 // followBase frees the table from a base that the log has dropped, or else says how much of the base it needs.
