@@ -1,9 +1,11 @@
 package e2e_test
 
 import (
+	"bufio"
 	"bytes"
 	"context"
 	"encoding/binary"
+	"errors"
 	"fmt"
 	"math"
 	"math/rand/v2"
@@ -253,13 +255,20 @@ func TestGiveUp_InAMountThatIsAborted(t *testing.T) {
 	const offset = 15 * mib
 	s := cloneOfAFarImage(t)
 	dir, c := mountAt(t, s, "b"), dial(t, s.Host("b").URL("clone"))
-	f, err := os.OpenFile(filepath.Join(dir, "clone"), os.O_WRONLY|syscall.O_DIRECT, 0)
+	// Only a child opens the file. If this process did, each child that any test starts would close it, and wait behind the write.
+	const script = `exec 1<>"$1" && dd if=/dev/zero bs=4k count=1 oflag=direct conv=notrunc status=none && echo open >&2 && read -r _ &&
+		exec dd if=/dev/urandom count=1 oflag=direct conv=notrunc status=none seek="$2"`
+	dd := exec.Command("sh", "-c", script, "sh", filepath.Join(dir, "clone"), fmt.Sprint((offset-4*kib)/512))
+	proceed, err := dd.StdinPipe()
 	check(t, err)
-	_, err = f.Write(make([]byte, 4*kib))
+	messages, err := dd.StderrPipe()
+	check(t, errors.Join(err, e2e.StartChild(dd)))
+	if said, err := bufio.NewReader(messages).ReadString('\n'); said != "open\n" {
+		t.Fatalf("the first write has ended with %q, %v", said, err)
+	}
+	heal := cutBetweenAAndB(t, s)
+	_, err = fmt.Fprintln(proceed)
 	check(t, err)
-	heal, dd := cutBetweenAAndB(t, s), exec.Command("dd", "if=/dev/urandom", "count=1", "conv=notrunc", fmt.Sprint("seek=", (offset-4*kib)/512))
-	dd.Stdout = f
-	check(t, e2e.StartChild(dd))
 	testkit.Eventually(t, "dd waits in its write", func() bool {
 		call, err := os.ReadFile(fmt.Sprintf("/proc/%d/syscall", dd.Process.Pid))
 		check(t, err)
@@ -270,7 +279,6 @@ func TestGiveUp_InAMountThatIsAborted(t *testing.T) {
 	if dd.Wait() == nil {
 		t.Fatal("the write in the mount has succeeded, so it was not given up")
 	}
-	_ = f.Close() // its mount is gone
 	want, got := random(4*kib, 2), make([]byte, 8*kib)
 	check(t, c.WriteAt(t.Context(), want, offset, 0))
 	heal()
