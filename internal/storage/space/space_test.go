@@ -18,23 +18,44 @@ func TestTally_CountsEachByteForItsStrongestKeeper(t *testing.T) {
 		backfill bool
 		want     Tally
 	}{
-		"no snapshots":       {want: Tally{1000, 0, 0, 111, nil}},
-		"two snapshots":      {keepers: Keepers{Snapshots: both}, want: Tally{1000, 111, 0, 0, map[string]Freed{"a": {1, 0}, "b": {100, 0}}}},
-		"equal snapshots":    {keepers: Keepers{Snapshots: names{one: {"a", "b"}}}, want: Tally{1000, 11, 0, 100, nil}},
-		"a mark for a copy":  {keepers: Keepers{Snapshots: names{one: {"a"}}}, want: Tally{1000, 11, 0, 100, map[string]Freed{"a": {1, 10}}}},
-		"the owner's newest": {keepers: Keepers{Snapshots: names{one: {"a"}}, Yields: two}, want: Tally{1000, 11, 0, 100, map[string]Freed{"a": {11, 0}}}},
+		"no snapshots": {want: Tally{1000, 0, 0, 111, nil}},
+		"two snapshots": {
+			keepers: Keepers{Snapshots: both},
+			want:    Tally{1000, 111, 0, 0, map[string]Freed{"a": {1, 0}, "b": {100, 0}}},
+		},
+		"equal snapshots": {keepers: Keepers{Snapshots: names{one: {"a", "b"}}}, want: Tally{1000, 11, 0, 100, nil}},
+		"a mark for a copy": {
+			keepers: Keepers{Snapshots: names{one: {"a"}}},
+			want:    Tally{1000, 11, 0, 100, map[string]Freed{"a": {1, 10}}},
+		},
+		"the owner's newest": {
+			keepers: Keepers{Snapshots: names{one: {"a"}}, Yields: two},
+			want:    Tally{1000, 11, 0, 100, map[string]Freed{"a": {11, 0}}},
+		},
 		"a reader": {
 			keepers: Keepers{Snapshots: both}, second: block.Generation{Readers: 1},
 			want: Tally{1000, 111, 0, 0, map[string]Freed{"a": {1, 0}, "b": {0, 100}}},
 		},
-		"a copy that is late": {keepers: Keepers{Snapshots: both, Needed: map[scstore.Position]bool{one: true}}, want: Tally{1000, 111, 0, 0, map[string]Freed{"a": {0, 1}, "b": {100, 0}}}},
+		"a copy that is late": {
+			keepers: Keepers{Snapshots: both, Needed: map[scstore.Position]bool{one: true}},
+			want:    Tally{1000, 111, 0, 0, map[string]Freed{"a": {0, 1}, "b": {100, 0}}},
+		},
 		"a clone here": {
 			keepers: Keepers{Snapshots: names{one: {"a"}}}, second: block.Generation{Clones: 1},
 			want: Tally{1000, 111, 0, 0, map[string]Freed{"a": {1, 0}}},
 		},
-		"a clone elsewhere": {keepers: Keepers{Snapshots: both, Bases: map[scstore.Position]bool{two: true}}, want: Tally{1000, 111, 0, 0, map[string]Freed{"a": {1, 0}}}},
-		"a restore point":   {keepers: Keepers{Snapshots: names{one: {"a"}}, Points: map[scstore.Position]bool{two: true}}, want: Tally{1000, 11, 100, 0, map[string]Freed{"a": {1, 10}}}},
-		"a backfill":        {keepers: Keepers{Snapshots: both}, backfill: true, want: Tally{0, 1111, 0, 0, map[string]Freed{"a": {1, 0}, "b": {1100, 0}}}},
+		"a clone elsewhere": {
+			keepers: Keepers{Snapshots: both, Bases: map[scstore.Position]bool{two: true}},
+			want:    Tally{1000, 111, 0, 0, map[string]Freed{"a": {1, 0}}},
+		},
+		"a restore point": {
+			keepers: Keepers{Snapshots: names{one: {"a"}}, Points: map[scstore.Position]bool{two: true}},
+			want:    Tally{1000, 11, 100, 0, map[string]Freed{"a": {1, 10}}},
+		},
+		"a backfill": {
+			keepers: Keepers{Snapshots: both}, backfill: true,
+			want: Tally{0, 1111, 0, 0, map[string]Freed{"a": {1, 0}, "b": {1100, 0}}},
+		},
 	} {
 		c.second.Tags = []scstore.Tag{scstore.PositionTag(scstore.TagSealed, two)}
 		var got Tally

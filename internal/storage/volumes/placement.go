@@ -152,5 +152,5 @@ func notSecured(err error) error {
 		return nil
 	}
 	return scstore.Hint(fmt.Errorf("the owner has made the change, but the copy has not received it yet: %w", err),
-		"the change stays, and the copy catches up automatically; run scstore status here and on the copy's host, which may be out of space")
+		"the change stays, and the copy catches up by itself; run scstore status here and on the copy's host, which may be out of space")
 }
