@@ -59,8 +59,14 @@ apicheck: ## compare the public Go packages with the recorded ones of each relea
 tools: ## install the programs that the tests need
 	scripts/install-tools
 
+# Linting the importers of a changed package too would take three minutes, and .ci/run does that. Without changes all packages are linted.
+CHANGED_FILES = $(shell git diff --name-only $$(git merge-base HEAD '@{upstream}' 2>/dev/null || echo HEAD); git ls-files -o --exclude-standard)
+CHANGED_DIRS  = $(abspath $(dir $(filter %.go,$(CHANGED_FILES))))
+CHANGED_PKGS  = $(filter $(CHANGED_DIRS),$(shell $(GO) list -e -f '{{.Dir}}' $(PKGS)))
+
 .PHONY: check
-check: lint ## lint, and run the quick tests that need no whole host, where something has changed
+check: ## lint the changed packages, and run the quick tests that they can affect and that need no whole host
+	$(MAKE) lint PKGS='$(or $(CHANGED_PKGS),$(PKGS))'
 	$(TESTRUN) check
 
 .PHONY: test
