@@ -109,6 +109,7 @@ func TestJoin_HostOfAnotherClusterIsRefused(t *testing.T) {
 		}
 		w.stop(other)
 		w.open(other, nil)
+		time.Sleep(10 * time.Second) // Its view stays that of the file, so it never sees its own record become current.
 		if _, err := other.c.Net().Request(t.Context(), a.disk(), 0, quicnet.KindLead, make([]byte, leaders.RequestBytes)); err == nil {
 			t.Error("a request of another cluster's host was answered")
 		}

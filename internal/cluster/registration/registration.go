@@ -17,6 +17,7 @@ import (
 	"fmt"
 	"log/slog"
 	"slices"
+	"time"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -62,6 +63,8 @@ type Registrar struct {
 	registered bool // the namespace has this start
 	spotWarned bool // the wait of a spot host was logged
 	probes     int  // requests that checkFenced has sent
+
+	correctedAt time.Time // The namespace last took an update of this host's record then.
 }
 
 // New returns the Registrar of a start that is not registered yet.
@@ -97,10 +100,23 @@ func (r *Registrar) Step(ctx context.Context) (current bool, err error) {
 	case self.State == meta.HostJoining:
 		return false, r.catchUp(ctx)
 	case self.Fingerprint != r.o.Fingerprint() || !slices.Equal(self.Addresses, r.o.Addresses):
-		err := r.updateHost(ctx, false)
+		err := r.correctRecord(ctx)
 		return err == nil, err
 	}
 	return true, nil
+}
+
+// correctRecord updates this host's record, at most once a second. After a start the view may be that of the cluster's file for a while.
+// Then each update brings a new view that still lacks it, and would be repeated at once.
+func (r *Registrar) correctRecord(ctx context.Context) error {
+	if time.Since(r.correctedAt) < time.Second {
+		return nil
+	}
+	if err := r.updateHost(ctx, false); err != nil {
+		return err
+	}
+	r.correctedAt = time.Now()
+	return nil
 }
 
 // propose proposes a command to the namespace.
