@@ -224,6 +224,11 @@ func (st *state) dropRecord(ctx context.Context, s *subject, onlyPositions bool)
 			return err
 		}
 	}
+	return st.eraseRecord(ctx, s, onlyPositions)
+}
+
+// eraseRecord is dropRecord without regard to parked records.
+func (st *state) eraseRecord(ctx context.Context, s *subject, onlyPositions bool) error {
 	var ops []meta.Op
 	for _, id := range s.IDs {
 		ops = append(ops, meta.DropBackupMark{ID: id, Target: s.target, OnlyPositions: onlyPositions})
@@ -234,8 +239,12 @@ func (st *state) dropRecord(ctx context.Context, s *subject, onlyPositions bool)
 	} else if onlyPositions {
 		return nil
 	}
-	version := st.entryVersion(settingsKey + s.target)
-	return putEntry[record](ctx, st, settingsKey+s.target, version, nil)
+	key := settingsKey + s.target
+	err := putEntry[record](ctx, st, key, st.entryVersion(key), nil)
+	if st.entryVersion(key) == 0 { // a command and a job may both remove it
+		return nil
+	}
+	return err
 }
 
 // usefulAnchors returns the first of some anchors, and each further one that a placed copy has without having a newer one.

@@ -3,6 +3,7 @@ package backup
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 
 	"scstore"
@@ -25,6 +26,7 @@ const (
 // not change.
 type removedTarget struct {
 	ID       string `json:"id"`
+	Name     string `json:"name,omitempty"`
 	Identity string `json:"identity,omitempty"`
 	KeyID    string `json:"key_id"`
 	URL      string `json:"url"`
@@ -37,7 +39,7 @@ func (st *state) rememberRemoved(ctx context.Context, t *targetRecord) error {
 	var forgotten []removedTarget
 	if err := changeEntry(ctx, st, removedKey, func(list *[]removedTarget) {
 		*list = slices.DeleteFunc(*list, func(r removedTarget) bool { return r.ID == t.ID })
-		*list = append(*list, removedTarget{t.ID, t.Identity, t.Key.ID(), t.URL, t.Endpoint, t.Moves})
+		*list = append(*list, removedTarget{t.ID, t.Name, t.Identity, t.Key.ID(), t.URL, t.Endpoint, t.Moves})
 		excess := max(len(*list)-MaxTargets, 0)
 		forgotten, *list = (*list)[:excess], (*list)[excess:]
 	}); err != nil {
@@ -49,11 +51,17 @@ func (st *state) rememberRemoved(ctx context.Context, t *targetRecord) error {
 			st.dropEntries(ctx, strikesKey+r.ID+"/")
 		}
 	}
-	// Other records are parked by their jobs. No job looks for that of the settings under the name of a target that is gone.
-	if settings := (&subject{target: t.Name}); st.storedRecord(settings).TargetID == t.ID {
-		return st.dropRecord(ctx, settings, false)
-	}
 	return nil
+}
+
+// targetNames returns the names of the present targets, and of the removed ones that the log remembers.
+func (st *state) targetNames() []string {
+	names := slices.Collect(maps.Keys(st.targets.all()))
+	removed, _ := entry[[]removedTarget](st, removedKey)
+	for _, r := range removed {
+		names = append(names, r.Name)
+	}
+	return names
 }
 
 func (st *state) dropEntries(ctx context.Context, prefix string) {
@@ -85,8 +93,26 @@ func (st *state) recognize(ctx context.Context, t *targetRecord) error {
 		err = p.Check(ctx)
 		if p.store.Close(); err == nil {
 			*t = former
-			return nil
+			return st.parkAll(ctx, r.ID)
 		} else if !errors.Is(err, target.ErrAway) {
+			return err
+		}
+	}
+	return nil
+}
+
+// parkAll parks those records of a removed target that are still stored under its former name, where the target would not
+// find them under a new one. The jobs do the same, but only later, and not for what is in the trash. After a crash between
+// the two steps, the record is in both places.
+func (st *state) parkAll(ctx context.Context, targetID string) error {
+	for _, s := range st.subjects() {
+		if st.storedRecord(&s).TargetID != targetID {
+			continue
+		}
+		if err := st.park(ctx, &s); err != nil {
+			return err
+		}
+		if err := st.eraseRecord(ctx, &s, false); err != nil {
 			return err
 		}
 	}

@@ -118,12 +118,11 @@ func (st *state) appendSubjects(list []subject, f family.Family) []subject {
 				targets = append(targets, mark.Target)
 			}
 		}
-		for name := range places {
-			if len(f.IDs) == 0 && s.Annex().Entry(settingsKey+name).Version != 0 {
-				targets = append(targets, name)
-			}
-		}
 	})
+	if len(f.IDs) == 0 {
+		lacksRecord := func(name string) bool { return st.entryVersion(settingsKey+name) == 0 }
+		targets = append(targets, slices.DeleteFunc(st.targetNames(), lacksRecord)...)
+	}
 	slices.Sort(targets)
 	for _, name := range slices.Compact(targets) {
 		list = append(list, subject{f, name, places[name], policies[name]})

@@ -102,6 +102,24 @@ func TestBackups_ExpireAfterTheirTargetWasRemovedAndAdded(t *testing.T) {
 	}
 }
 
+// No job looks after a volume in the trash, so its record is still under the former name when the target comes back.
+func TestBackups_OfAnUndeletedVolumeContinueAtATargetThatIsAddedUnderAnotherName(t *testing.T) {
+	t.Parallel()
+	ctx, f := t.Context(), newFleet(t, "a1")
+	folder, content := f.addTarget(t.TempDir()), f.noisyVolume("v", 1<<20)
+	f.backUp("v")
+	sure(f.any().Remove(ctx, api.KindVolume, "v", api.RemoveOptions{Force: true}))(t)
+	sure(f.any().RemoveBackupTarget(ctx, "nas"))(t)
+	sure(f.any().AddBackupTarget(ctx, api.AddBackupTarget{Name: "renamed", URL: folder, Key: backupKey}))(t)
+	sure(f.any().Undelete(ctx, fromTrash(api.SubjectVolume, "v")))(t)
+	f.overwrite("v", content)
+	report := sure(f.any().BackUp(ctx, api.BackUp{Name: "v", Target: "renamed"}, nil))(t)
+	f.wantRestored(report.Backups[0].Backup, content)
+	if series := sure(filepath.Glob(folder + "/backups/*"))(t); len(series) != 1 {
+		t.Errorf("the volume has these series, of which only the last would expire: %v", series)
+	}
+}
+
 func TestBackups_OfTheSettingsContinueAtATargetThatIsAddedUnderAnotherName(t *testing.T) {
 	t.Parallel()
 	ctx, f, folder := t.Context(), newFleet(t, "a1"), t.TempDir()
