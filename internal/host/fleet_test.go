@@ -72,7 +72,8 @@ func (f *fleet) serve(o Options) {
 	f.hosts[o.Name] = serveHost(f.t, o)
 }
 
-// settle waits until all hosts are active, and those vote that should.
+// settle waits until all hosts are active, and those vote that should. A host that was restarted has another port, and
+// every host has to know that one before the next is switched off.
 func (f *fleet) settle() {
 	f.t.Helper()
 	for _, h := range f.hosts {
@@ -86,7 +87,9 @@ func (f *fleet) settle() {
 			}
 			return err == nil && c.Majority && !slices.ContainsFunc(c.Hosts, func(p api.Peer) bool { return p.State == "joining" }) &&
 				!slices.ContainsFunc(f.on(), func(name string) bool {
-					return !slices.ContainsFunc(c.Hosts, func(p api.Peer) bool { return p.Name == name })
+					return !slices.ContainsFunc(c.Hosts, func(p api.Peer) bool {
+						return p.Name == name && slices.Contains(p.Addresses, f.hosts[name].cluster.Addr())
+					})
 				}) &&
 				!slices.ContainsFunc(c.Groups, func(g api.Group) bool {
 					return g.Leader == "" || len(g.Voters) != map[bool]int{true: 3, false: 1}[stay >= 3]
