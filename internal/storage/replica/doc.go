@@ -6,7 +6,7 @@
 //	core      the roles of a host, and what it keeps
 //	owner     runs the owner's machine, and has the flushes that wait
 //	device    a guest's requests
-//	readers   who reads which position
+//	readers   the positions that are being read, and must therefore stay
 //	facts     the durable facts of each volume
 //	table     the store's table of a volume, by positions
 //	transfer  the fetcher: blocks and manifests from other hosts
