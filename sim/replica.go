@@ -119,7 +119,7 @@ func (h *host) report() {
 	}
 	seq := h.nextReport()
 	var op meta.Op = meta.Ack{Disk: h.disk, Seq: seq, Items: items}
-	if len(items) == 1 && h.w.one(2) {
+	if len(items) == 1 && items[0].Complete && h.w.one(2) {
 		op = meta.Complete{Disk: h.disk, Seq: seq, ID: items[0].ID, Position: items[0].Position}
 	}
 	for _, item := range items {
