@@ -186,6 +186,7 @@ func TestMount_AFileThatWasBeingWrittenIsListedWithItsLengthAfterAPromote(t *tes
 	here, there, want := mountAt(t, s, "a"), mountAt(t, s, "b"), random(300_001, 1)
 	check(t, os.WriteFile(filepath.Join(here, "log"), want[:10], 0o600))
 	at(t, s, "a", "placement", "set", "log", "--replicas", "a,b", "--mode", "sync", "--degrade-after", "never")
+	waitVolume(t, s, "a", "log", inSyncAtTwoSites)
 	f, err := os.OpenFile(filepath.Join(here, "log"), os.O_WRONLY|os.O_APPEND, 0)
 	check(t, err)
 	defer f.Close()
