@@ -7,6 +7,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -183,7 +184,10 @@ func TestSpace_ARefusalLeavesTheTrash(t *testing.T) {
 	s := newTightSites(t)
 	comparePast := s.keepPast("a")
 	other := filepath.Join(s.Folder("a"), "other")
+	// A host that saw the disk filling up would rightly purge its trash, while its log still has room for that.
+	check(t, syscall.Kill(s.Host("a").PID(), syscall.SIGSTOP))
 	takeSpace(t, other, 70*mib)
+	check(t, syscall.Kill(s.Host("a").PID(), syscall.SIGCONT))
 	s.refuses("a", "volume undelete removed --dry-run") // the log has measured the disk by then
 	s.refuses("a", "volume create new --size 1M")
 	s.refuses("a", "volume snapshot old@s")
