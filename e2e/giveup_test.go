@@ -252,7 +252,7 @@ func TestGiveUp_BehindTheCleanerOrWithoutSpace(t *testing.T) {
 //test:slow
 func TestGiveUp_InAMountThatIsAborted(t *testing.T) {
 	t.Parallel()
-	const offset = 15 * mib
+	const offset = 16*mib - 8*kib // The image's MiBs are fetched side by side, so the end of one is the last to arrive.
 	s := cloneOfAFarImage(t)
 	dir, c := mountAt(t, s, "b"), dial(t, s.Host("b").URL("clone"))
 	// Only a child opens the file. If this process did, each child that any test starts would close it, and wait behind the write.
