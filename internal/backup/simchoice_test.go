@@ -88,6 +88,9 @@ func (m *model) checkRefusal(c *simCluster, req api.RestoreBackup, live *disk, e
 	if slices.ContainsFunc(m.all, func(s *stored) bool { return seemsLost(s) && strings.Contains(err.Error(), s.ShortID()) }) {
 		return // it counts as damaged, and without its manifest nobody can tell whether it had a disk of this name
 	}
+	if slices.ContainsFunc(list, func(s *stored) bool { return s.cameBack && strings.Contains(err.Error(), s.ShortID()) }) {
+		return // Its cluster had deleted it and forgotten its session, so later backups do not say that they follow it.
+	}
 	last := list[len(list)-1]
 	renamed := func(s *stored) bool { return s.volume == live.id && s.name != req.Name }
 	if live != nil && live.id != last.volume && slices.ContainsFunc(m.all, renamed) {
