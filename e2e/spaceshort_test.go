@@ -7,7 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"syscall"
 	"testing"
 	"time"
 
@@ -184,10 +183,9 @@ func TestSpace_ARefusalLeavesTheTrash(t *testing.T) {
 	s := newTightSites(t)
 	comparePast := s.keepPast("a")
 	other := filepath.Join(s.Folder("a"), "other")
-	// A host that saw the disk filling up would rightly purge its trash, while its log still has room for that.
-	check(t, syscall.Kill(s.Host("a").PID(), syscall.SIGSTOP))
+	// Soon after a guest has written, a host that is short of space rightly purges its trash. A restart keeps the two apart.
+	check(t, errors.Join(s.Stop("a"), s.Start(t.Context(), "a"), s.WaitReady(t.Context(), "a")))
 	takeSpace(t, other, 70*mib)
-	check(t, syscall.Kill(s.Host("a").PID(), syscall.SIGCONT))
 	s.refuses("a", "volume undelete removed --dry-run") // the log has measured the disk by then
 	s.refuses("a", "volume create new --size 1M")
 	s.refuses("a", "volume snapshot old@s")
