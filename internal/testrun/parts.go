@@ -53,7 +53,7 @@ var (
 	protections = matching(`^internal/host TestProtections_MeetEveryCommand`)
 	refusals    = matching(`^internal/host TestProtections_MeetEveryRefusal`)
 	backupSeeds = matching(`^internal/backup TestSimulation_(EveryBackup|Catches)`)
-	serial      = matching(`^(\.|consensus/meta\S*|consensus/handoff|internal/storage/history/rules|sim) `) // their goroutines share nothing
+	serial      = matching(`^(\.|consensus/meta\S*|consensus/handoff|internal/storage/history/rules|sim) `) // no goroutines share data
 
 	// Tests that are quick, but not under the race detector. Only test-all runs them there.
 	slowInRace = matching(`^(fs/fusefs|fs/block/disk/|sim/|internal/(backup|bench|frontend/guard|frontend/openstack|` +
