@@ -162,5 +162,5 @@ func (a Pin) Proposal(g meta.GroupID, id scstore.VolumeID, disk meta.DiskID) Pro
 
 // Proposal returns the proposal that ends the pin.
 func (a Unpin) Proposal(g meta.GroupID, id scstore.VolumeID) Propose {
-	return Propose{Key: fmt.Sprint("unpin ", id, " ", a.Kind), Group: g, Op: meta.DropPin{ID: id, Pin: a.ID}}
+	return Propose{Key: fmt.Sprint("unpin ", id, " ", a.ID), Group: g, Op: meta.DropPin{ID: id, Pin: a.ID}}
 }
