@@ -169,6 +169,7 @@ const (
 	BugRevokedCommits   = subject.BugRevokedCommits
 	BugBothWin          = subject.BugBothWin
 	BugDroppedPin       = subject.BugDroppedPin
+	BugRecoversSet      = subject.BugRecoversSet
 	BugOtherRefusal     = subject.BugOtherRefusal
 	MaxCommandBytes     = subject.MaxCommandBytes
 	MaxBatchOps         = subject.MaxBatchOps

@@ -174,6 +174,8 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 		addVolume(t, a, 6)
 	case 4, 10:
 		a = promisesState(t)
+	case 5, 17:
+		a = streamsGroup(t)
 	case 22:
 		a = withPoints(t, 6)
 	case 16:
@@ -204,6 +206,8 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 			c.Op = tie(other.disk(), 1)
 		case seed%24 == 22 && (n == 2 || n == 4):
 			c.Op = firstBytes(byte(n*n/4), 40)
+		case seed%12 == 5 && random.IntN(10) == 0:
+			c.Op = []meta.Op{joinOf(a, other.disk()), adoptionOf(a, other.disk())}[random.IntN(2)]
 		case a.Group() != meta.GroupNamespace && random.IntN(2) == 0:
 			c.Op = other.op()
 		}

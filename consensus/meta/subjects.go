@@ -119,6 +119,9 @@ var subjects = []struct {
 	{ops: volumes.FirstBytesOps, scope: subject.ScopeVolumes, level: LevelFirstBytes, init: func(s *State) subject.Part {
 		return volumes.FirstBytes{State: &s.volumeState}
 	}},
+	{ops: volumes.StreamOps, scope: subject.ScopeVolumes, level: LevelStreams, init: func(s *State) subject.Part {
+		return volumes.Streams{State: &s.volumeState}
+	}},
 }
 
 // Together returns the volumes that fail over with one, ascending: those of its VM or its tie, or else the volume alone.

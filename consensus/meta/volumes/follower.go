@@ -13,7 +13,7 @@ import (
 // the log, for each copy. It keeps that word until it has applied the entry that takes it back, and stalls if it cannot.
 
 // SyncDisk says whether flushes wait for one disk. Its site is in the in-sync set as long as one of its disks is.
-// Errors: ErrNotFound, ErrFenced; for joining, those of JoinInSync.
+// From subject.LevelStreams on, a disk joins by JoinMember. Errors: ErrNotFound, ErrFenced; for joining, those of JoinInSync.
 type SyncDisk struct {
 	ID     scstore.VolumeID
 	Fence  scstore.Fence // of the owner
@@ -67,12 +67,20 @@ func (o SyncDisk) apply(s *State) subject.Result {
 	if v == nil {
 		return refused
 	}
-	r, _ := subject.Find(v.replicas, o.Disk, compareReplica)
+	if o.Synced && s.group.Level >= subject.LevelStreams { // It may be a late one, of which the owner no longer thinks.
+		return v.refuse(subject.CodeStale)
+	}
+	return s.setSynced(v, o.Disk, o.Synced)
+}
+
+// setSynced makes a disk join or leave the in-sync set.
+func (s *State) setSynced(v *volume, d scstore.DiskID, synced bool) subject.Result {
+	r, _ := subject.Find(v.replicas, d, compareReplica)
 	switch {
-	case o.Synced == (r != nil && r.synced):
-	case !o.Synced:
+	case synced == (r != nil && r.synced):
+	case !synced:
 		s.unsync(v, r)
-	case v.placement.Mode != ModeSync || !slices.Contains(v.placement.Sites, s.siteOf(o.Disk)) || o.Disk == v.Holder:
+	case v.placement.Mode != ModeSync || !slices.Contains(v.placement.Sites, s.siteOf(d)) || d == v.Holder:
 		return v.refuse(subject.CodeNotPlaced)
 	case r == nil || !r.holds(v.Head):
 		return v.refuse(subject.CodeIncomplete)
@@ -80,7 +88,7 @@ func (o SyncDisk) apply(s *State) subject.Result {
 		s.sync(v, r)
 	}
 	s.changed(v)
-	return subject.Result{Code: subject.CodeOK, ID: o.ID, Position: v.Head}
+	return subject.Result{Code: subject.CodeOK, ID: v.ID, Position: v.Head}
 }
 
 // sync makes flushes wait for a replica that has the head.

@@ -142,6 +142,8 @@ func (o JoinInSync) apply(s *State) subject.Result {
 	i, found := slices.BinarySearch(v.inSync, o.Site)
 	switch {
 	case found:
+	case s.group.Level >= subject.LevelStreams && o.Site != s.siteOf(v.Holder): // See JoinMember.
+		return v.refuse(subject.CodeStale)
 	case v.placement.Mode != ModeSync || !slices.Contains(v.placement.Sites, o.Site):
 		return v.refuse(subject.CodeNotPlaced)
 	case v.Head != (scstore.Position{}) && !s.siteComplete(v, o.Site, v.Head):

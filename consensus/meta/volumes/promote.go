@@ -155,12 +155,19 @@ func (s *State) revoke(v *volume, f scstore.Fence, byCluster bool) subject.Resul
 	return subject.Result{Code: subject.CodeOK, ID: v.ID, Fence: v.Fence, Position: v.Head}
 }
 
-func (o Promote) apply(s *State) subject.Result {
+func (o Promote) apply(s *State) subject.Result { return s.promote(o, nil) }
+
+// promote gives a revoked volume its next owner. adopt is nil unless the entry is an [Adopt].
+func (s *State) promote(o Promote, adopt *Adopt) subject.Result {
 	v, refused := s.writable(o.ID)
 	if v == nil {
 		return refused
 	}
-	if !v.revoked && v.Fence == o.Fence && v.Holder == o.Holder && v.grantedAt(o.Fence, o.Position) {
+	start := o.Position
+	if adopt != nil {
+		start = AdoptedPosition(o.Fence, o.Position)
+	}
+	if !v.revoked && v.Fence == o.Fence && v.Holder == o.Holder && v.grantedAt(o.Fence, start) {
 		return subject.Result{Code: subject.CodeOK, ID: o.ID, Fence: v.Fence, Position: v.Head}
 	}
 	if _, code := s.admitted(o.Holder); code != subject.CodeOK {
@@ -178,11 +185,17 @@ func (o Promote) apply(s *State) subject.Result {
 		return v.refuse(code)
 	}
 	former := v.formerOwner()
-	s.rewind(v, o.Position, o.Loss)
+	if adopt == nil {
+		s.rewind(v, o.Position, o.Loss)
+	} else if from, _ := subject.Find(v.replicas, adopt.From, compareReplica); from != nil {
+		s.adopt(v, adopt, from)
+	} else {
+		return v.refuse(subject.CodeIncomplete)
+	}
 	v.revoked = false
 	v.Holder = o.Holder
 	last := &v.grants[len(v.grants)-1]
-	last.Holder, last.Start = o.Holder, o.Position
+	last.Holder, last.Start = o.Holder, start
 	v.tethers = nil
 	v.tether(o.Holder)
 	s.changeOwner(v, former)

@@ -207,16 +207,21 @@ func (s *State) takeOver(v *volume) subject.Result {
 
 func (o Succeed) apply(s *State) subject.Result {
 	result := o.Promote.apply(s)
-	if result.Code != subject.CodeOK {
-		return result
+	if result.Code == subject.CodeOK {
+		s.recordTakeover(o, o.Position)
 	}
+	return result
+}
+
+// recordTakeover follows the promote of a takeover, whose history continues from a position.
+func (s *State) recordTakeover(o Succeed, start scstore.Position) {
 	v := s.records[o.ID]
 	p := &v.protection
 	if p.Last.Fence != o.Fence-1 || p.Last.To != "" { // it is repeated, or a person has revoked the fence
-		return result
+		return
 	}
 	p.Last = Takeover{
-		Fence: p.Last.Fence, From: p.Last.From, To: o.Holder, Position: o.Position, Loss: o.Loss, Lossless: o.Lossless,
+		Fence: p.Last.Fence, From: p.Last.From, To: o.Holder, Position: start, Loss: o.Loss, Lossless: o.Lossless,
 		RenewedAtMs: o.RenewedAtMs, LapsedAtMs: o.LapsedAtMs, TakenAtMs: o.TakenAtMs,
 	}
 	if lost := s.siteOf(p.Last.From); p.DegradeMs > 0 && lost != s.siteOf(o.Holder) {
@@ -224,7 +229,6 @@ func (o Succeed) apply(s *State) subject.Result {
 	}
 	p.InSyncSinceMs = o.TakenAtMs
 	s.changed(v)
-	return result
 }
 
 // reported is called when the owner of a revoked fence has said how many bytes it has beyond the fork.

@@ -177,6 +177,7 @@ type Replica struct {
 	Unreliable bool               // its site should have its copy on another disk: see SiteChoices
 
 	Synced     bool             // see SyncDisk
+	Outdated   bool             // it lacks flushed writes that a successor has adopted, even if its site is in the in-sync set
 	WithinMs   int64            // see BoundLag
 	Kept, Next scstore.Position // in the moment of its VM that the disk has, and in the one that it fetches; zero: none
 }
@@ -192,7 +193,8 @@ func (s *State) Replicas(id scstore.VolumeID) []Replica {
 		r := &v.replicas[i]
 		list = append(list, Replica{
 			Disk: r.Disk, Site: s.siteOf(r.Disk), Complete: v.newest(r), Partial: r.Partial, AckedAt: r.AckedAt, Holds: slices.Clone(r.Holds),
-			Transient: s.IsTransient(r.Disk), Unreliable: s.unreliable(v, r.Disk), Synced: r.synced, WithinMs: r.withinMs, Kept: r.kept.Position, Next: r.next.Position,
+			Transient: s.IsTransient(r.Disk), Unreliable: s.unreliable(v, r.Disk), Synced: r.synced, Outdated: v.lacksAdopted(r),
+			WithinMs: r.withinMs, Kept: r.kept.Position, Next: r.next.Position,
 		})
 	}
 	return list

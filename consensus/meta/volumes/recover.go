@@ -5,6 +5,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta/internal/subject"
+	"scstore/internal/base/invariant"
 )
 
 // EraFences is the distance between the first fences of two incarnations of the cluster. After the state from
@@ -83,7 +84,9 @@ func (s Subject) Reincarnate() {
 			fork.Fence = next - 1
 		}
 		v.Fence, v.grants = next, []Grant{{Fence: next, Holder: v.Holder, Start: v.Head}}
-		v.endWords()
+		if !invariant.Plants || s.group.Planted != subject.BugRecoversSet {
+			v.endWords()
+		}
 		s.changed(v)
 	}
 }

@@ -174,7 +174,7 @@ func (v *volume) checkGrants() error {
 			return subject.Corruptf("fence %d granted after %d", g.Fence, v.grants[i-1].Fence)
 		}
 		for _, p := range v.points {
-			if p.Line == 0 && (p.Position.Fence < g.Fence) != (p.Position.Compare(g.Start) <= 0) {
+			if p.Line == 0 && p.Position != g.Start && (p.Position.Fence < g.Fence) != (p.Position.Compare(g.Start) <= 0) {
 				return subject.Corruptf("position %v, but fence %d was granted at %v", p.Position, g.Fence, g.Start)
 			}
 		}

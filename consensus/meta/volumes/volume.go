@@ -39,7 +39,7 @@ type Point struct {
 type Grant struct {
 	Fence  scstore.Fence
 	Holder scstore.DiskID   // empty from Revoke to Promote
-	Start  scstore.Position // the end of the previous fence
+	Start  scstore.Position // the end of the previous fence, or the position that this one has adopted
 }
 
 // replica is what one disk has of a volume.
@@ -373,6 +373,9 @@ func (v *volume) roots() []Root {
 		if f.Waiting && f.Position != (scstore.Position{}) {
 			roots = append(roots, Root{Kind: RootFork, Position: f.Position, Disk: f.Owner})
 		}
+		if at := v.adoptedAfter(f); at != (scstore.Position{}) {
+			roots = append(roots, Root{Kind: RootFork, Position: at, Disk: f.Owner})
+		}
 	}
 	for i := range v.replicas {
 		if r := &v.replicas[i]; v.follows(r) {
@@ -427,6 +430,7 @@ func (v *volume) rootPositions() []scstore.Position {
 	for i := range v.forks {
 		if v.forks[i].Waiting {
 			add(v.forks[i].Position)
+			add(v.adoptedAfter(v.forks[i]))
 		}
 	}
 	for i := range v.replicas {

@@ -65,6 +65,7 @@ const (
 	LevelTies     Level = 16 // release 0.5: volumes without a VM can be tied; a timing goes along to another group
 
 	LevelFirstBytes Level = 17 // the first bytes of a file can become a branch, and the base of a file can go to the trash
+	LevelStreams    Level = 17 // flushes in mode sync need no entry, and a successor adopts what a member of the in-sync set has
 
 	MaxLevel = LevelFirstBytes // what this release knows
 )
@@ -79,5 +80,6 @@ const (
 	BugRevokedCommits     // a commit under a revoked fence is accepted
 	BugBothWin            // Cancel wins after HandOff
 	BugDroppedPin         // a pin is confirmed but not kept
+	BugRecoversSet        // a recovery keeps the in-sync set of a state that may be old
 	BugOtherRefusal       // a refusal names another port at each host, as in release 0.1
 )

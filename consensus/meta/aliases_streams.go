@@ -1,0 +1,21 @@
+package meta
+
+import (
+	"scstore"
+	"scstore/consensus/meta/internal/subject"
+	"scstore/consensus/meta/volumes"
+)
+
+// LevelStreams is that of package subject.
+const LevelStreams = subject.LevelStreams
+
+// These are the operations of package volumes that LevelStreams adds.
+type (
+	JoinMember = volumes.JoinMember
+	Adopt      = volumes.Adopt
+)
+
+// AdoptedPosition is that of package volumes.
+func AdoptedPosition(f scstore.Fence, parent scstore.Position) scstore.Position {
+	return volumes.AdoptedPosition(f, parent)
+}
