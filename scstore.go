@@ -173,6 +173,7 @@ const (
 	// TagUnfinished marks a table from before its first block until it gets its name. It
 	// distinguishes an interrupted import from data that lost its name.
 	TagUnfinished TagKind = 6
+	TagTail       TagKind = 7 // the writes that a replica has after its newest position
 )
 
 // PositionTag returns the tag of a position.

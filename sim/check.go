@@ -48,6 +48,8 @@ type checker struct {
 	lines    map[tenure]*line
 	history  map[scstore.VolumeID][]scstore.Position
 	promises map[*host]map[scstore.VolumeID]scstore.Fence
+	states   map[content]bool // The guarded volume has had each of these contents at some owner.
+	adopters map[spot]*host
 	pins     []readPin
 	guest    answerLog
 	removed  bool // the lost disk was removed from the group
@@ -63,7 +65,7 @@ func newChecker(w *World) *checker {
 	return &checker{
 		w: w, ref: w.newState(), last: map[scstore.VolumeID]meta.Record{}, truth: map[spot]content{}, lines: map[tenure]*line{},
 		history: map[scstore.VolumeID][]scstore.Position{}, promises: map[*host]map[scstore.VolumeID]scstore.Fence{},
-		guest: answerLog{upTo: map[scstore.Position]uint32{}},
+		guest: answerLog{upTo: map[scstore.Position]uint32{}}, states: map[content]bool{}, adopters: map[spot]*host{},
 	}
 }
 
@@ -108,26 +110,24 @@ func (k *checker) committed(c meta.Command) {
 // the previous one ends.
 func (k *checker) moved(op meta.Op, last, now meta.Record) {
 	id := now.ID
-	if o, ok := op.(meta.Succeed); ok {
-		k.succeeded(o)
-		op = o.Promote
-	}
-	promote, promoted := op.(meta.Promote)
-	history := k.history[id]
-	switch {
-	case now.Head == last.Head:
-	case promoted && promote.ID == id:
-		i := slices.Index(history, now.Head)
-		if i < 0 && now.Head != (scstore.Position{}) {
-			k.w.fail("%x goes on from %s, which is not in its history", id[0], now.Head)
+	switch o := op.(type) {
+	case meta.Adopt:
+		o.Position, now.Parent = k.adopts(o), o.Position
+		if o.ByCluster {
+			k.succeeded(o.Succeed)
 		}
-		k.history[id] = history[:i+1]
-	default:
-		k.extended(last, now)
-	}
-	if promoted && promote.ID == id {
-		k.promoted(promote, now, history)
+		k.promoted(o.Promote, now.Parent, o.Lossless)
 		return
+	case meta.Succeed:
+		k.succeeded(o)
+		k.promoted(o.Promote, o.Position, o.Lossless)
+		return
+	case meta.Promote:
+		k.promoted(o, o.Position, false)
+		return
+	}
+	if now.Head != last.Head {
+		k.extended(last, now)
 	}
 	if now.Fence == last.Fence {
 		return
@@ -188,10 +188,20 @@ func (k *checker) granted(op meta.Op, old, next tenure, now meta.Record) {
 	}
 }
 
-// promoted checks the loss report.
-func (k *checker) promoted(o meta.Promote, now meta.Record, history []scstore.Position) {
+// promoted checks the loss report. The history is kept up to a position, which the one of the promote follows if that is adopted.
+func (k *checker) promoted(o meta.Promote, kept scstore.Position, lossless bool) {
 	k.w.count.Promotes++
-	lost := uint64(len(history) - len(k.history[now.ID]))
+	now, _ := k.ref.Get(o.ID)
+	history := k.history[o.ID]
+	n := slices.Index(history, kept) + 1
+	if n == 0 && kept != (scstore.Position{}) || now.Head != o.Position {
+		k.w.fail("%x goes on from %s after %s, which is not in its history", o.ID[0], now.Head, kept)
+	}
+	if k.history[o.ID] = history[:n]; kept != o.Position {
+		k.history[o.ID] = append(k.history[o.ID], o.Position)
+	}
+	k.keepsFlushes(o.ID, o.Position, lossless)
+	lost := uint64(len(history) - n)
 	if o.Loss.Epochs != lost {
 		k.w.fail("promote of %x to %s reports %d lost epochs, there are %d", now.ID[0], now.Head, o.Loss.Epochs, lost)
 	}
@@ -273,6 +283,9 @@ func (k *checker) acknowledged(h *host, c *replica, p put) {
 	l.acked[p.block] = p.number
 	l.writes = append(l.writes, p)
 	l.total++
+	if c.id == k.w.guarded {
+		k.states[l.acked] = true
+	}
 	k.w.count.Writes++
 	if c.id == k.w.guarded && !l.promoted {
 		k.answered(p)
@@ -402,7 +415,7 @@ func (k *checker) disks() {
 		for _, r := range k.ref.Replicas(id) {
 			h := k.w.hostOf(r.Disk)
 			for _, at := range r.Holds {
-				if !h.lost && h.copyOf(id).complete(at) == nil {
+				if !h.lost && h.copyOf(id).complete(at) == nil && !k.awaitsName(h, spot{id, at}) {
 					k.w.fail("%s is said to hold %x@%s", h.disk, id[0], at)
 				}
 			}
@@ -467,7 +480,7 @@ func (k *checker) held(at spot, via []scstore.Position) bool {
 	}
 	return !slices.Contains(via, at.at) && slices.ContainsFunc(k.w.data(), func(h *host) bool {
 		v := h.copyOf(at.id).version(at.at)
-		return !h.lost && v != nil && (v.missing == 0 || k.held(spot{at.id, v.base}, append(via, at.at)))
+		return !h.lost && (k.awaitsName(h, at) || v != nil && (v.missing == 0 || k.held(spot{at.id, v.base}, append(via, at.at))))
 	})
 }
 

@@ -139,7 +139,13 @@ func (h *host) giveUpData(c *replica, v *core.View, action protocol.Action) bool
 			h.w.count.GivenUp++
 		}
 	case protocol.Abandon:
+		if c.Tail != nil && c.Tail.Base == a.At && !c.Tail.Written { // A real host keeps the mark.
+			c.tail = tail{open: c.tailContent(), synced: c.tailContent(), aside: true}
+			c.Tail.Written = true
+		}
 		c.drop(a.At)
+	case protocol.EndTail:
+		c.Tail, c.tail = nil, tail{}
 	case protocol.Demote:
 		c.drop(a.At)
 	case protocol.Release:
@@ -151,7 +157,7 @@ func (h *host) giveUpData(c *replica, v *core.View, action protocol.Action) bool
 			h.w.say("%s removes its copy of %x, which has fence %d", h.disk, c.id[0], v.Tenure.Fence)
 			h.w.count.Removed++
 		}
-		c.versions, c.staged = nil, nil
+		c.versions, c.staged, c.Tail = nil, nil, nil
 	case protocol.StopChange:
 		c.jump = nil
 	case protocol.EndReads:
@@ -175,6 +181,7 @@ func (h *host) takePush(c *replica, p protocol.Push, writes []put) (answer proto
 			if c.jump != nil && !c.jump.fills {
 				c.jump = nil
 			}
+			c.setAside()
 			h.install(c, next)
 			actions = append(actions, c.copy.Step(h.leaseClock(), protocol.PushStored{At: a.To})...)
 		case protocol.AnswerPush:
@@ -184,19 +191,17 @@ func (h *host) takePush(c *replica, p protocol.Push, writes []put) (answer proto
 	return answer
 }
 
-// holds lets the machine answer a host that has revoked a fence. It returns the newest position of the answer.
-func (h *host) holds(c *replica, v *core.View, revoked scstore.Fence) (newest scstore.Position) {
+// holds lets the machine answer a host that has revoked a fence.
+func (h *host) holds(c *replica, v *core.View, revoked scstore.Fence) (answer protocol.AnswerHolds) {
 	for _, action := range c.copy.Step(h.leaseClock(), protocol.HoldsAsked{Revoked: revoked, View: v, Here: h.here(c)}) {
 		switch a := action.(type) {
 		case protocol.RefuseFence:
 			h.refuse(c, a.Fence)
 		case protocol.AnswerHolds:
-			if n := len(a.Complete); n > 0 {
-				newest = a.Complete[n-1]
-			}
+			answer = a
 		}
 	}
-	return newest
+	return answer
 }
 
 // openReader opens a position for some seconds. No host opens one twice, because the late end of the first pin could end the second.

@@ -58,10 +58,11 @@
 //	    loses no longer a span than it reports, and than the placement allows.
 //	I16 A read at the destination of an announced move sees the last acknowledged write, and an
 //	    announcement moves its volumes at most once.
-//	I17 When a flush in mode sync is answered, every member of the in-sync set has it in a committed
-//	    position.
+//	I17 When a flush in mode sync is answered, every member of the in-sync set has it on its disk: in a
+//	    committed position, or in the tail that a successor would adopt.
 //	I18 A pinned position stays readable until its reader has gone, and the pin of a jump stays until
 //	    the log knows that the jump has ended.
+//	I19 An adopted position has a content that its owner has had at some moment.
 //
 // Rules for hosts that worlds have shown to be necessary:
 //

@@ -8,6 +8,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 )
 
 // standby has a host's session, which the guarded volume needs. A crash clears it.
@@ -46,6 +47,9 @@ func (w *World) guarding() guarding {
 // promises reports whether the world has meta.LevelPromises.
 func (w *World) promises() bool { return w.o.Seed%2 == 0 && w.guarding() != guardSites }
 
+// streams reports whether the world gets meta.LevelStreams, from its beginning or later.
+func (w *World) streams() bool { return w.promises() && w.o.Seed/48%4 != 0 }
+
 // siteOf returns the site of a host. In every other world with promises, two hosts are neighbours.
 func (w *World) siteOf(n int) meta.SiteID {
 	if n == 2 && w.promises() && w.o.Seed/24%2 == 1 {
@@ -63,6 +67,11 @@ func (w *World) guard() {
 	level := meta.LevelFailover
 	if w.promises() {
 		level = meta.LevelPromises
+	}
+	if w.streams() && w.one(4) {
+		w.after(w.between(time.Second, chaosMin), w.raiseLevel)
+	} else if w.streams() {
+		level = meta.LevelStreams
 	}
 	if g := w.guarding(); g == guardAsync || g == guardDegraded {
 		w.maxLossMs = meta.MinLossMs + int64(w.rng.IntN(12))*500
@@ -90,6 +99,9 @@ func (w *World) protection() meta.Protect {
 	}
 	if w.guarding() == guardDegraded {
 		timing.DegradeMs = 500
+	}
+	if w.streams() && w.maxLossMs == 0 && w.one(4) { // Flushes then go on without a majority.
+		p.Failover, timing.LeaseMs = meta.FailoverManual, 0
 	}
 	return meta.Protect{SetPlacement: meta.SetPlacement{ID: w.guarded, Placement: p}, Timing: timing}
 }
@@ -163,7 +175,7 @@ func (h *host) tickStandby() {
 	if over && l.Last.N > 0 && !slices.ContainsFunc(h.promotions, func(p *promotion) bool { return p.id == h.w.guarded }) && h.mayTake(need.Owner, l) {
 		h.w.say("%s takes %x over, fence %d", h.disk, h.w.guarded[0], l.Fence)
 		h.promotions = append(h.promotions, &promotion{
-			id: h.w.guarded, revoke: l.Fence, begun: h.w.now, answered: map[meta.DiskID]scstore.Position{}, lapse: &l, owner: need.Owner,
+			id: h.w.guarded, revoke: l.Fence, begun: h.w.now, answered: map[meta.DiskID]protocol.AnswerHolds{}, lapse: &l, owner: need.Owner,
 			takeOver: core.TakeOver(h.state, h.w.guarded, l.Fence, l.Last.N),
 		})
 	}
@@ -180,8 +192,13 @@ func (h *host) markAway() {
 }
 
 // flushedToSites records the position of a flush in mode sync.
-func (k *checker) flushedToSites(under tenure, at scstore.Position) {
+func (k *checker) flushedToSites(under tenure, f flush) {
 	k.w.count.SyncFlushes++
+	if k.ref.Level() >= meta.LevelStreams {
+		k.streamedToMembers(under, f.acked)
+		return
+	}
+	at := f.at
 	k.atEveryMember(under, at)
 	l := k.lines[under]
 	if at.Compare(l.everywhere) > 0 {

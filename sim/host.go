@@ -69,6 +69,7 @@ type replica struct {
 	left       []leftover
 	branches   []branch
 	staged     *staged
+	tail       tail
 	lastRead   scstore.Position
 
 	writing
@@ -119,6 +120,9 @@ func (h *host) crash() {
 			c.synced.write(p.block, p.number)
 		}
 		c.unsynced = nil
+		if n := len(c.tail.unsynced); n > 0 {
+			c.tail.crash(h.w.rng.IntN(n + 1))
+		}
 		if c.Fence != 0 || len(c.left) == 0 {
 			c.open = c.synced
 		}
@@ -340,6 +344,8 @@ func (h *host) reviewVolume(c *replica, v *core.View) {
 		switch step = core.Next(v, &here); step {
 		case core.Refuse:
 			h.refuse(c, v.Floor())
+		case core.NameTail:
+			h.nameTail(c, core.AdoptedTail(v, &here))
 		case core.Surrender:
 			h.surrender(c)
 		case core.Yield:
@@ -395,7 +401,7 @@ func (h *host) acknowledges(c *replica) bool {
 // blocks it has; without one it has none.
 func (h *host) adopt(c *replica, f scstore.Fence, start scstore.Position, blocks *content) {
 	c.Fence, c.Head, c.Pending, c.unsynced, c.jump = f, start, nil, nil, nil
-	c.open = image{}
+	c.open, c.Tail, c.tail = image{}, nil, tail{}
 	switch v := c.version(start); {
 	case v != nil:
 		c.open = v.image
@@ -442,6 +448,7 @@ func (h *host) write(c *replica, p put) {
 	c.unsynced = append(c.unsynced, p)
 	c.first = cmp.Or(c.first, h.leaseClock())
 	h.w.check.acknowledged(h, c, p)
+	h.passWrite(c, p)
 }
 
 // sync is fdatasync.
@@ -490,6 +497,7 @@ func (h *host) seal(c *replica) {
 	c.first, c.sealedAt = 0, h.leaseClock()
 	h.w.say("%s seals %x@%s %v", h.disk, c.id[0], v.at, v.data)
 	h.w.check.sealed(h, c, v)
+	h.passMark(c)
 }
 
 // ask repeats a proposal at a limited rate, and reports whether it has sent it.

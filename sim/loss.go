@@ -52,17 +52,14 @@ type session struct {
 	n    uint64
 }
 
-// succeed proposes the entry that ends a takeover, if the verdict allows one.
-func (h *host) succeed(p *promotion, op meta.Promote, reachable []meta.DiskID) {
+// succeed completes the entry that ends a takeover, and reports whether the verdict allows one.
+func (h *host) succeed(p *promotion, op *meta.Succeed, reachable []meta.DiskID) bool {
 	got := h.judge(p.owner, reachable)
-	if got.Outcome != verdict.TakenOver {
-		return
-	}
 	if h.w.promises() { // else any host may be the successor
 		op.Holder = got.Successor
 	}
-	op.Loss.Seconds = (got.WithinMs + 999) / 1000
-	h.ask("promote"+p.id.String(), meta.Succeed{Promote: op, Lossless: got.Loss == verdict.Unflushed, TakenAtMs: h.wallMs()})
+	op.Loss.Seconds, op.Lossless, op.TakenAtMs = (got.WithinMs+999)/1000, got.Loss == verdict.Unflushed, h.wallMs()
+	return got.Outcome == verdict.TakenOver
 }
 
 // answerLog is the checker's own record of the guarded volume. Writes are numbered in the order of their answers.
@@ -70,6 +67,7 @@ type answerLog struct {
 	answers []answer                    // of the writes that are in the history, or may enter it
 	upTo    map[scstore.Position]uint32 // a position has the writes up to this number
 	flushed uint32                      // and so has the last flush in mode sync
+	safe    content                     // what the flushes of a cluster with streams have covered
 }
 
 // answer is an acknowledged write.

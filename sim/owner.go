@@ -21,8 +21,9 @@ const (
 // writing is what a host knows of a volume that it writes. A crash clears it.
 type writing struct {
 	owner     *protocol.Owner
-	flushes   []flush // These are not answered yet.
-	arrived   uint64  // So many flushes have gone to the machine.
+	flushes   []flush       // These are not answered yet.
+	arrived   uint64        // So many flushes have gone to the machine.
+	followed  scstore.Fence // The machine gets the changes under this fence.
 	sealsHeld bool
 	sealedAt  time.Duration
 	ages      core.Ages
@@ -37,6 +38,7 @@ type flush struct {
 	fence  scstore.Fence
 	at     scstore.Position // This is the first position that has all earlier writes.
 	writes int
+	acked  content // The volume had this content when the flush arrived.
 }
 
 // machineOptions returns the options of the two machines of a volume.
@@ -85,6 +87,7 @@ func (h *host) endTenure(c *replica) {
 // refuse makes the host refuse data under a fence and all lower ones.
 func (h *host) refuse(c *replica, f scstore.Fence) {
 	c.Floor = max(c.Floor, f)
+	c.tail.sync() // The facts are in the same log.
 	h.tellOwner(c, protocol.FenceRefused{Fence: f})
 }
 
@@ -104,6 +107,12 @@ func (h *host) tellOwner(c *replica, event protocol.OwnerEvent) {
 			h.ask(a.Key, a.Op)
 		case protocol.Push:
 			h.push(c, a)
+		case protocol.FollowChanges:
+			h.followChanges(c, a)
+		case protocol.Append:
+			h.sendAppend(c, a)
+		case protocol.HoldWrites: // Writes that were under way come all the same, so the machine has to bear with any.
+			h.w.count.Paces++
 		case protocol.Answer:
 			h.answerFlushes(c, a)
 		case protocol.SetTimer: // The host's clock may be a little slower than the world's.
@@ -178,7 +187,7 @@ func (h *host) sealByTime(c *replica) {
 // flushToSites passes a flush in mode sync to the machine.
 func (h *host) flushToSites(c *replica) {
 	c.arrived++
-	f := flush{number: c.arrived, fence: c.Fence, at: c.Head, writes: h.w.check.writes(c)}
+	f := flush{number: c.arrived, fence: c.Fence, at: c.Head, writes: h.w.check.writes(c), acked: h.w.check.line(h, c).acked}
 	if c.dirty() {
 		f.at = scstore.Position{Fence: c.Fence, Epoch: c.Head.Epoch + 1}
 	}
@@ -189,8 +198,17 @@ func (h *host) flushToSites(c *replica) {
 func (h *host) answerFlushes(c *replica, a protocol.Answer) {
 	c.flushes = slices.DeleteFunc(c.flushes, func(f flush) bool {
 		answered := f.number >= a.First && f.number <= a.Last
-		if answered && a.Err == nil {
+		switch {
+		case !answered || a.Err != nil:
+		case len(c.unsynced) == 0:
 			h.answerFlush(c, f)
+		default: // The copies were faster than the owner's own disk.
+			h.after(h.w.between(0, 20*time.Millisecond), func() {
+				if f.fence > c.Floor && c.Fence == f.fence {
+					c.sync()
+					h.answerFlush(c, f)
+				}
+			})
 		}
 		return answered
 	})
@@ -210,7 +228,7 @@ func (h *host) answerFlush(c *replica, f flush) {
 		return
 	}
 	h.w.check.flushed(h, tenure{c.id, f.fence}, f.writes)
-	h.w.check.flushedToSites(tenure{c.id, f.fence}, f.at)
+	h.w.check.flushedToSites(tenure{c.id, f.fence}, f)
 }
 
 // push sends the changes between two positions. The machine gets the first of the copy's answer and a timeout.

@@ -7,6 +7,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/core"
+	"scstore/internal/storage/replica/protocol"
 )
 
 // promotePatience is how long a promotion waits for further answers.
@@ -30,7 +31,7 @@ type promotion struct {
 	revoke   scstore.Fence // the fence to revoke
 	begun    time.Duration
 	asked    time.Duration // when the revoke was applied here; 0: not yet
-	answered map[meta.DiskID]scstore.Position
+	answered map[meta.DiskID]protocol.AnswerHolds
 
 	loseEverything bool // start with an empty disk if no reachable host has a copy
 
@@ -113,7 +114,7 @@ func (h *host) promote(id scstore.VolumeID) {
 	}
 	h.w.say("%s promotes %x, fence %d", h.disk, id[0], revoke)
 	h.promotions = append(h.promotions, &promotion{
-		id: id, revoke: revoke, begun: h.w.now, answered: map[meta.DiskID]scstore.Position{}, loseEverything: h.w.one(4),
+		id: id, revoke: revoke, begun: h.w.now, answered: map[meta.DiskID]protocol.AnswerHolds{}, loseEverything: h.w.one(4),
 	})
 }
 
@@ -152,18 +153,21 @@ func (h *host) reportTo(to *host, p *promotion) {
 	if !v.Live || v.Tenure.Fence <= p.revoke {
 		return
 	}
-	at := h.holds(c, &v, p.revoke)
+	answer := h.holds(c, &v, p.revoke)
 	h.w.check.promised(h, c.id, p.revoke)
-	h.w.send(h, to, func() { p.answered[h.disk] = at })
+	if answer.Err == nil {
+		h.w.send(h, to, func() { p.answered[h.disk] = answer })
+	}
 }
 
 // finishPromotion picks the newest position that the responding hosts have completely.
 func (h *host) finishPromotion(p *promotion, t meta.Tenure) {
 	var reachable []meta.DiskID
 	var told []scstore.Position
+	tails := map[meta.DiskID]scstore.Position{}
 	for _, other := range h.w.hosts {
-		if at, ok := p.answered[other.disk]; ok {
-			reachable, told = append(reachable, other.disk), append(told, at)
+		if answer, ok := p.answered[other.disk]; ok {
+			reachable, told, tails[other.disk] = append(reachable, other.disk), append(told, answer.Complete...), answer.Tail
 		}
 	}
 	c := core.Choose(h.state, p.id, reachable, told)
@@ -179,9 +183,16 @@ func (h *host) finishPromotion(p *promotion, t meta.Tenure) {
 		loss.Epochs--
 	}
 	op := meta.Promote{ID: p.id, Fence: t.Fence, Position: at, Holder: disks[h.w.rng.IntN(len(disks))], Loss: loss}
-	if p.lapse != nil {
-		h.succeed(p, op, reachable)
-	} else {
-		h.ask("promote"+p.id.String(), op)
+	succeed := meta.Succeed{Promote: op}
+	if p.lapse != nil && !h.succeed(p, &succeed, reachable) {
+		return
 	}
+	v := h.view(p.id)
+	var entry meta.Op = op
+	if from := core.Adoption(&v, c, tails, succeed.Holder); from != "" {
+		entry = meta.Adopt{Succeed: succeed, From: from, Members: core.AnsweringMembers(&v, tails), ByCluster: p.lapse != nil}
+	} else if p.lapse != nil {
+		entry = succeed
+	}
+	h.ask("promote"+p.id.String(), entry)
 }

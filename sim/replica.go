@@ -71,7 +71,7 @@ func (h *host) claims(id scstore.VolumeID) meta.Replica {
 
 // bury drops the versions of a removed volume that no clone needs.
 func (h *host) bury(c *replica, v *core.View) {
-	c.jump, c.readers, c.toReport = nil, nil, nil
+	c.jump, c.readers, c.toReport, c.Tail = nil, nil, nil, nil
 	here := h.here(c)
 	for _, at := range c.copy.Retain(h.leaseClock(), v, &here, core.Pressure{}).Unmark {
 		c.drop(at)
@@ -163,6 +163,7 @@ func (h *host) released(o meta.Release, r meta.Result) {
 	if r.Code == meta.CodeOK && o.Seq == h.boot<<32|h.reports && !isRead {
 		h.w.say("%s releases %x@%s", h.disk, o.ID[0], o.Position)
 		h.w.count.Releases++
+		h.copyOf(o.ID).Tail = nil
 		h.copyOf(o.ID).drop(o.Position)
 	}
 }
@@ -251,6 +252,7 @@ func (h *host) beginJump(c *replica, j *jump) {
 		j.base = &base
 	}
 	c.jump = j
+	c.setAside()
 	h.w.count.Jumps++
 	h.askSource(c, j)
 }

@@ -80,7 +80,7 @@ type Count struct {
 	SplitWrites                                                     int // acknowledged under a revoked fence
 	SplitSteps                                                      int // steps at which two hosts acknowledged
 	Jumps, JumpsDone, JumpsInterrupted, Releases, Snapshots, Clones int
-	Pushes                                                          int
+	Pushes, Appends, Paces, Adoptions                               int
 	Removed                                                         int // copies that nothing needed
 	GivenUp                                                         int // spare positions that hosts have dropped
 	Undigested                                                      int // epochs that were committed without a digest

@@ -302,6 +302,9 @@ type PromoteReport struct {
 	// Unconfirmed says that the new owner has not reported in time that it serves the volume.
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
 
+	// SilentInSync names the hosts of the in-sync set, if none of them has answered. They may have flushed writes that are left out.
+	SilentInSync []string `json:"silent_in_sync,omitempty"`
+
 	// Degraded says that flushes now succeed without a site of the placement, although that never lets a copy leave the
 	// in-sync set. A dry run does not set it.
 	Degraded bool `json:"degraded,omitempty"`

@@ -35,6 +35,7 @@ const (
 	KindReady     Kind = 28 // request: that destination asks for the hand-off
 	KindForwardIO Kind = 29 // request: it passes a client's read or flush to the owner
 	KindKeep      Kind = 30 // request: a host still reads a position that another one has lent to it
+	KindAppend    Kind = 31 // stream: an owner's writes for its copies in mode sync, and their answers
 
 	KindForward Kind = 32 // stream: a call that the owner of a volume executes (internal/cluster/peers)
 	KindConsole Kind = 33 // stream: the console of a virtual machine (internal/cluster/peers)
@@ -55,7 +56,7 @@ var kindNames = map[Kind]string{
 	KindRaftMessages: "raft messages", KindRaftSnapshots: "raft snapshots", KindLead: "lead", KindHello: "hello", KindPast: "past", KindEntries: "entries",
 	KindVolumes: "volumes", KindPrepare: "prepare", KindRelease: "release", KindHolds: "holds", KindAlive: "alive", KindNewest: "newest", KindPush: "push", KindDigest: "digest",
 	KindTrace: "trace", KindReceived: "received", KindContent: "content", KindNotice: "notice", KindReady: "ready", KindForwardIO: "forwarded I/O",
-	KindKeep:    "keep",
+	KindKeep: "keep", KindAppend: "append",
 	KindForward: "forward", KindConsole: "console", KindMemory: "memory", KindAPI: "api", KindFrame: "frame", KindStraggler: "straggler", KindConnections: "connections",
 	kindRenew: "renew", kindAuthorityKey: "authority key", kindClock: "clock", kindCertify: "certify",
 }

@@ -18,6 +18,8 @@ type Subject struct {
 	Moments []meta.Common
 	// Earlier says that the group follows the rules of release 0.3, by which the log knows less about the copies.
 	Earlier bool
+	// Streams says that flushes in mode sync do not wait for the log.
+	Streams bool
 	// Maintenance says that an operator has suspended takeovers from the owner.
 	Maintenance bool
 	// Successors are the hosts that the rules for placement allow, the best first. nil allows all.
@@ -83,6 +85,7 @@ func Read(st *meta.State, id scstore.VolumeID) (s Subject, ok bool) {
 		s.Volumes = append(s.Volumes, v)
 	}
 	s.Moments, s.Earlier = st.Commons(id), st.Level() < meta.LevelPromises
+	s.Streams = st.Level() >= meta.LevelStreams
 	s.Maintenance = st.MaintenanceOf(s.Owner()).ForMs > 0
 	return s, true
 }

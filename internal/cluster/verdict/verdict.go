@@ -114,7 +114,7 @@ func (t trial) whyWaits(v Volume) string {
 	if slices.ContainsFunc(v.Borrowed, func(at []meta.DiskID) bool { return !slices.ContainsFunc(at, t.left) }) {
 		return fmt.Sprintf("host %s has not fetched all of it yet, and reads of the rest fail", t.name(v.Owner))
 	}
-	if v.Placement.Protects() && !t.majority() {
+	if v.Placement.Protects() && !t.majority() && !t.flushesAlone(v) {
 		return "its placement needs a majority of the voters"
 	}
 	silent := func(site meta.SiteID) bool {
@@ -124,6 +124,17 @@ func (t trial) whyWaits(v Volume) string {
 		return "flushes wait for its copy, and the placement never goes on without it"
 	}
 	return ""
+}
+
+// flushesAlone reports whether the flushes of a volume need no entry of the log: it has no lease, and each member of its in-sync set is a
+// host that is left.
+func (t trial) flushesAlone(v Volume) bool {
+	hasMember := func(site meta.SiteID) bool {
+		return slices.ContainsFunc(v.Replicas, func(r meta.Replica) bool { return r.Site == site && (r.Synced || r.Disk == v.Owner) })
+	}
+	return t.Streams && v.Placement.Failover != meta.FailoverAuto && len(v.Borrowed) == 0 &&
+		!slices.ContainsFunc(v.InSync, func(site meta.SiteID) bool { return !hasMember(site) }) &&
+		!slices.ContainsFunc(v.Replicas, func(r meta.Replica) bool { return r.Synced && !t.left(r.Disk) })
 }
 
 // rescue is what is left of one volume without its owner.
@@ -167,7 +178,8 @@ func (t trial) rescue(v Volume) rescue {
 // siteInSync reports whether the copies at a site have every flushed write between them, although the log names none
 // of them. Any one of them may have confirmed a flush, so all must be left.
 func (t trial) siteInSync(v Volume, site meta.SiteID) bool {
-	return slices.Contains(v.InSync, site) && !slices.ContainsFunc(v.Replicas, func(r meta.Replica) bool {
+	isCurrent := func(r meta.Replica) bool { return r.Site == site && !r.Outdated }
+	return slices.Contains(v.InSync, site) && slices.ContainsFunc(v.Replicas, isCurrent) && !slices.ContainsFunc(v.Replicas, func(r meta.Replica) bool {
 		return r.Site == site && (r.Synced || r.Disk == v.Owner || !t.left(r.Disk))
 	})
 }

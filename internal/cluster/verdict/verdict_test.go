@@ -92,6 +92,7 @@ func borrows(_ *verdict.Subject, v *verdict.Volume)    { v.Borrowed = [][]meta.D
 func seed(_ *verdict.Subject, v *verdict.Volume)       { v.Guest, v.Written = false, false }
 func maintained(s *verdict.Subject, _ *verdict.Volume) { s.Maintenance = true }
 func moment(s *verdict.Subject, _ *verdict.Volume)     { s.Moments = []meta.Common{{Disk: "b1", N: 1}} }
+func streams(s *verdict.Subject, _ *verdict.Volume)    { s.Streams = true }
 func begun(s *verdict.Subject, _ *verdict.Volume)      { s.Volumes[0].Revoked = true }
 func atB(_ *verdict.Subject, v *verdict.Volume)        { v.Owner = "b2" }
 func cd(s *verdict.Subject, _ *verdict.Volume) {
@@ -131,6 +132,8 @@ func TestJudge(t *testing.T) {
 		"a copy is lost":                {synced("b1s"), "b1", "continues, nothing", ""},
 		"it never goes on without":      {with(synced("b1s"), never), "b1", "waits, nothing", "never goes on"},
 		"the owner has no majority":     {synced("b1s"), "b1 w1", "waits, nothing", "majority"},
+		"its set answers":               {with(synced("b1s"), streams, manual), "c1 w1 b2", "continues, nothing", ""},
+		"a member has to leave":         {with(synced("b1s"), streams, manual), "b1 w1", "waits, nothing", "majority"},
 		"it needs none":                 {with(async("b1"), manual), "b1 w1", "continues, nothing", ""},
 		"a lender is lost":              {with(async("b1"), borrows), "c1", "waits, nothing", "has not fetched"},
 		"in sync":                       {synced("b1 b2s"), "a1", "taken over, b2, unflushed", ""},

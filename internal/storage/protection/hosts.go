@@ -101,16 +101,14 @@ func (w *hostWatcher) lead(ctx context.Context, g meta.GroupID, hosts []cluster.
 	ctx, cancel := context.WithTimeout(retry.Begin(ctx, 0, nil), w.AwayAfter)
 	defer cancel()
 	var marks []meta.MarkAway
-	raise := false
+	var needed meta.Level
 	w.view(g, func(s *meta.State) {
-		if s.Level() < meta.LevelPromises {
-			raise = anyNeedsPromises(s)
-		} else {
+		if needed = neededLevel(s); s.Level() >= meta.LevelPromises {
 			marks = w.awayMarks(s, hosts)
 		}
 	})
 	silent := slices.ContainsFunc(hosts, func(h cluster.HostStatus) bool { return !h.Answers() && h.State != meta.HostRemoved })
-	if raise && !silent && time.Now().After(w.raiseAt) && !w.Log.TryRaise(ctx, g, meta.LevelPromises) {
+	if needed != 0 && !silent && time.Now().After(w.raiseAt) && !w.Log.TryRaise(ctx, g, needed) {
 		w.raiseAt = time.Now().Add(raiseInterval)
 	}
 	for _, op := range marks {
@@ -119,6 +117,18 @@ func (w *hostWatcher) lead(ctx context.Context, g meta.GroupID, hosts []cluster.
 		}
 	}
 	return err
+}
+
+// neededLevel returns the next level that the placements of a group would gain from, or 0.
+func neededLevel(s *meta.State) meta.Level {
+	isSync := func(id scstore.VolumeID) bool { return placedIn(s, id).Placement.Mode == meta.ModeSync }
+	switch {
+	case s.Level() < meta.LevelPromises && anyNeedsPromises(s):
+		return meta.LevelPromises
+	case s.Level() >= meta.LevelPromises && s.Level() < meta.LevelStreams && slices.ContainsFunc(s.Promised(), isSync):
+		return meta.LevelStreams
+	}
+	return 0
 }
 
 func anyNeedsPromises(s *meta.State) bool {

@@ -111,6 +111,7 @@ func (p *Planner) Place(ctx context.Context, r meta.Record, g meta.GroupID, name
 		}
 	}
 	p.prepareRegrouping(ctx, policy)
+	p.prepareStreams(ctx, g, policy)
 	return append(d.warnings, p.warnOfScattering(r.ID, g)...), p.volumes.PlaceCD(ctx, d.cd, d.next.Placement)
 }
 
@@ -127,9 +128,22 @@ func (p *Planner) prepareReplacement(ctx context.Context, g meta.GroupID) bool {
 // prepareRegrouping records, while all hosts answer, that they can pass the timing of a policy on to another group. Otherwise
 // a volume with that policy could not be attached to a VM while a host is down.
 func (st *state) prepareRegrouping(ctx context.Context, policy Policy) {
-	allAnswer := !slices.ContainsFunc(st.Log.Status().Hosts, func(h cluster.HostStatus) bool { return storesCopies(h) && !h.Answers() })
-	if policy.Protects() && allAnswer && st.Log.CanRaise(ctx, meta.LevelTies) {
-		st.Log.TryRaise(ctx, meta.GroupNamespace, meta.LevelTies)
+	if policy.Protects() {
+		st.raiseIfAllAnswer(ctx, meta.GroupNamespace, meta.LevelTies)
+	}
+}
+
+// prepareStreams lets the first flushes under a sync policy go without the log. Otherwise the group's leader sees to that a little later.
+func (st *state) prepareStreams(ctx context.Context, g meta.GroupID, policy Policy) {
+	if policy.Mode == meta.ModeSync {
+		st.raiseIfAllAnswer(ctx, g, meta.LevelStreams)
+	}
+}
+
+func (st *state) raiseIfAllAnswer(ctx context.Context, g meta.GroupID, level meta.Level) {
+	silent := slices.ContainsFunc(st.Log.Status().Hosts, func(h cluster.HostStatus) bool { return storesCopies(h) && !h.Answers() })
+	if !silent && st.Log.CanRaise(ctx, level) {
+		st.Log.TryRaise(ctx, g, level)
 	}
 }
 

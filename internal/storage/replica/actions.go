@@ -65,6 +65,8 @@ func (x executor) changeFacts(action protocol.Action) bool {
 	case protocol.SaveDuty:
 		r.facts.Waits, r.facts.Leased, r.facts.Awaited = a.Waits, a.Leased, a.Awaited
 		x.saveAndReview()
+	case protocol.EndTail:
+		_ = r.head.endTail()
 	case protocol.ShareSite:
 		r.facts.OnePerSite = true
 		_ = r.save()
@@ -139,6 +141,10 @@ func (x executor) startWork(action protocol.Action) bool {
 	case protocol.Fetch:
 		f.next = jumpPlan{Fetch: a, sources: r.set.sources(v, a.Holders...)}
 		submit(transfer.KindJump, f.jump)
+	case protocol.FollowChanges:
+		if tap := r.writer.tap; tap != nil {
+			tap.Follow(a)
+		}
 	case protocol.Fill:
 		submit(transfer.KindFill, f.fillAll)
 	case protocol.Refetch:

@@ -29,6 +29,9 @@ type forks struct {
 	digestOf scstore.Position // the head of the leftover whose digest is cached
 	digest   scstore.Digest
 
+	comparedAt scstore.Position // the head of the leftover that was compared with an adopted position
+	differing  int64            // the bytes that differed
+
 	// These are used without Replica.mu.
 	empty      atomic.Uint64         // the fence of a leftover that was reported to have no writes
 	takeoverAt atomic.Int64          // no attempt to take the volume over begins before, by Set.now
@@ -116,7 +119,8 @@ func (l *leftover) settle(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	if len(extents) == 0 || l.Head.Compare(fork.Position) <= 0 {
+	lost := l.bytesNotAdopted(ctx, fork, extents)
+	if lost == 0 || l.Head.Compare(fork.Position) <= 0 {
 		r.forks.empty.Store(uint64(l.Fence))
 		r.set.proposer.Propose(fmt.Sprint("branch", r.id, fork.Fence), g, meta.ReportNoBranch{ID: r.id, Fence: fork.Fence, Disk: r.set.o.Disk})
 		return nil // the leftover is forgotten when the entry is applied
@@ -130,7 +134,7 @@ func (l *leftover) settle(ctx context.Context) error {
 	}
 	r.set.proposer.Propose(fmt.Sprint("branch", r.id, fork.Fence), g, meta.RegisterBranch{
 		ID: r.id, Branch: l.Branch, Fence: fork.Fence, Fork: fork.Position, Head: l.Head,
-		Digest: digest, Bytes: int64(scstore.CountBlocks(extents)) * scstore.BlockSize, Disk: r.set.o.Disk, CreatedAtMs: wallclock.Now().UnixMilli(),
+		Digest: digest, Bytes: lost, Disk: r.set.o.Disk, CreatedAtMs: wallclock.Now().UnixMilli(),
 	})
 	return nil
 }

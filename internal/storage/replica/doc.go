@@ -4,7 +4,7 @@
 //
 //	protocol  the write path, as two state machines. Start here
 //	core      the roles of a host, and what it keeps
-//	owner     runs the owner's machine, and has the flushes that wait
+//	owner     runs the owner's machine, sends its stream, and has the flushes that wait
 //	device    a guest's requests
 //	readers   the positions that are being read, and must therefore stay
 //	facts     the durable facts of each volume
@@ -26,7 +26,7 @@
 //	W6  Set.propose        proposes the epoch, repeatedly and unchanged, until the log has it
 //	W7  Replica.review     runs when this host has applied the entry: the epoch is part of the history
 //	W8  follower.jump      at another site, fetches the newest epoch's manifest and blocks, verifies them, and marks the position.
-//	                       In mode sync, follower.takePush usually has the blocks before that
+//	                       In mode sync, the stream has usually brought the blocks before that (tail.go)
 //	W9  propose.Proposer   reports the position to the log
 //
 // After a crash before W7, the next start finds the epoch in facts.Pending and proposes it again.

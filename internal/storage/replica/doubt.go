@@ -125,6 +125,13 @@ func (r *Replica) provable(v *core.View) bool {
 	case r.table != nil:
 		err = r.copyOf(*newest, &f)
 	}
+	if mine, _ := v.Mine(); f.Jump != nil && v.Streams && v.IsMember() { // What is about to be discarded may have been a tail.
+		executor{r, v}.do(protocol.ReportLost{At: mine.Complete})
+		return false
+	}
+	if err == nil {
+		err = r.table.DropTail()
+	}
 	if err == nil {
 		err = r.believe(f)
 	}

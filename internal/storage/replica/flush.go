@@ -127,7 +127,7 @@ func (s *Set) FlushToSites(ctx context.Context, id scstore.VolumeID) error {
 	}
 	ctx, end := retry.Wait(ctx, forSyncCopies)
 	defer end()
-	return r.owner.Flush(ctx)
+	return r.owner.Commit(ctx)
 }
 
 // AwaitFirstCopies makes the flushes of a new volume of this host wait for some sites of its sync placement, until each has joined the

@@ -98,6 +98,9 @@ func (hd *head) settle(at scstore.Position) error {
 // held.
 func (hd *head) settleToWrite(at scstore.Position) error {
 	r := hd.r
+	if err := hd.endTail(); err != nil { // The position has all of it that the history keeps.
+		return err
+	}
 	if err := hd.settle(at); err != nil || r.facts.Jump == nil {
 		return err
 	}
@@ -139,9 +142,13 @@ func (hd *head) rollBack(at scstore.Position) error {
 	if i < 0 {
 		return fmt.Errorf("volume %s: position %s: %w", r.id, at, scstore.ErrNotFound)
 	}
-	needed := slices.ContainsFunc(marks[i+1:], func(p scstore.Position) bool {
+	needed, err := hd.setTailAside()
+	if err != nil {
+		return err
+	}
+	needed = needed || slices.ContainsFunc(marks[i+1:], func(p scstore.Position) bool {
 		left := slices.ContainsFunc(r.facts.Left, func(l core.Leftover) bool { return l.Head == p })
-		return left || r.facts.IsComplete(p)
+		return left || r.facts.IsComplete(p) || r.facts.Tail != nil && r.facts.Tail.Base == p
 	})
 	if r.unsaved || r.facts.Jump == nil || r.facts.Jump.To != (scstore.Position{}) || r.facts.Jump.From != at {
 		r.facts.Jump = &core.JumpFacts{From: at}
@@ -155,7 +162,7 @@ func (hd *head) rollBack(at scstore.Position) error {
 	if err := r.table.DropRestored(); err != nil {
 		return err
 	}
-	err := scstore.ErrBusy
+	err = scstore.ErrBusy
 	if !needed {
 		err = r.table.Rollback(at)
 	}

@@ -73,7 +73,7 @@ func (r *Replica) holds(q message.HoldsAsk) (answer protocol.AnswerHolds, err er
 			answer = a
 		}
 	}
-	return answer, nil
+	return answer, answer.Err
 }
 
 // refuse raises the floor, durably.
@@ -98,7 +98,7 @@ func (r *Replica) refuseLocked(g meta.GroupID, f scstore.Fence) error {
 
 // describeHolds returns the message for an answer. It counts the blocks that a map lacks beyond the newest complete position.
 func (r *Replica) describeHolds(ctx context.Context, answer protocol.AnswerHolds) (message.Holds, error) {
-	m, newest := message.Holds{Complete: answer.Complete, Mapped: answer.Mapped}, scstore.Position{}
+	m, newest := message.Holds{Complete: answer.Complete, Mapped: answer.Mapped, Tail: answer.Tail}, scstore.Position{}
 	if n := len(m.Complete); n > 0 {
 		newest = m.Complete[n-1]
 	}

@@ -211,9 +211,9 @@ func (l leaving) Resume() error {
 		case !v.Live || v.Tenure.Fence > r.facts.Fence:
 			r.writer.lose(v, v.Awaits(r.facts.Fence))
 		case r.writer.volume == nil: // after a restart
-			opened, dirty, openErr := r.writer.openVolume()
+			opened, tap, dirty, openErr := r.writer.openVolume()
 			if openErr == nil {
-				r.writer.serve(opened, dirty)
+				r.writer.serve(opened, tap, dirty)
 			}
 			return errors.Join(err, openErr)
 		default:

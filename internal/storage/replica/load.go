@@ -53,7 +53,7 @@ func (r *Replica) load() error {
 	t, err := table.Find(r.set.o.Blocks, r.id)
 	switch {
 	case errors.Is(err, scstore.ErrNotFound):
-		r.facts.Holds, r.facts.Jump, r.facts.Partial = nil, nil, scstore.Position{}
+		r.facts.Holds, r.facts.Jump, r.facts.Tail, r.facts.Partial = nil, nil, nil, scstore.Position{}
 		if r.facts.Fence != 0 {
 			return scstore.Hint(fmt.Errorf("volume %s is written here, and its data are gone: %w", r.id, scstore.ErrCorrupt), facts.HintDoubt)
 		}
@@ -80,17 +80,22 @@ func (r *Replica) load() error {
 		}
 		r.facts.Jump = nil
 	}
+	if tail := r.facts.Tail; tail == nil || !tail.Written {
+		if err := t.DropTail(); err != nil { // the facts have ended it just before a crash
+			return err
+		}
+	}
 	if r.facts.Fence != 0 && r.facts.Jump != nil { // an interrupted rollback
 		if err := r.writer.undoRollBack(); err != nil {
 			return err
 		}
 	}
 	if r.facts.Fence != 0 && r.facts.Draining == nil {
-		v, dirty, err := r.writer.openVolume()
+		v, tap, dirty, err := r.writer.openVolume()
 		if err != nil {
 			return err
 		}
-		r.writer.serve(v, dirty)
+		r.writer.serve(v, tap, dirty)
 	}
 	return nil
 }

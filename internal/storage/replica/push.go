@@ -77,7 +77,7 @@ func (f *follower) takePush(p message.Push) (has scstore.Position, err error) {
 func (f *follower) storePush(p message.Push) error {
 	r := f.r
 	r.head.interrupt()
-	if err := errors.Join(r.grow(p.SizeBytes), r.head.rollBack(p.From)); err != nil {
+	if err := errors.Join(r.grow(p.SizeBytes), r.head.settle(p.From)); err != nil {
 		return err
 	}
 	r.facts.Jump = &core.JumpFacts{From: p.From, To: p.To} // This comes before the blocks (I7).

@@ -140,6 +140,8 @@ func (r *Replica) takeRole(v *core.View) {
 		case core.Bury:
 			r.bury(v)
 			return
+		case core.NameTail:
+			ok = r.head.nameTail(core.AdoptedTail(v, &h))
 		case core.Refuse:
 			r.raiseFloor(v.Floor())
 		case core.Surrender, core.Yield:

@@ -45,7 +45,7 @@ type sealOptions struct {
 func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, bool, error) {
 	r := w.r
 	r.mu.Lock()
-	v, d, head := w.volume, w.device, w.headPoint()
+	v, tap, d, head := w.volume, w.tap, w.device, w.headPoint()
 	missing := r.lacksBlocks()
 	unsaved, refused := r.unsaved, r.notWritten()
 	state, _ := r.view() // after an error nothing is hashed, which is always allowed
@@ -68,9 +68,10 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 		}
 		return w.sealLocked(ctx, how)
 	}
+	streams := state.Streams && state.Placement.Mode == meta.ModeSync // Flushes wait behind the mark until the seal has ended.
 	written, undo := w.beginSeal(d)
 	m, err := w.sealVolume(ctx, v, volume.SealOptions{
-		Unhashed: !state.Followed() || how.unhashed, Unsynced: how.forFlush, Progress: how.progress, Meet: how.meet,
+		Unhashed: !state.Followed() || how.unhashed || streams, Unsynced: how.forFlush, Progress: how.progress, Meet: how.meet,
 	})
 	p := core.Point{Position: m.Position, Parent: m.Parent, Digest: m.Root, Complete: !missing}
 	r.mu.Lock()
@@ -81,6 +82,7 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 	}
 	if err != nil {
 		undo()
+		tap.SealEnded(false)
 		return core.Point{}, false, err
 	}
 	r.facts.Pending = append(r.facts.Pending, p)
@@ -101,10 +103,13 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 	r.set.metrics.seals.Inc()
 	r.set.log.Debug("an epoch is sealed", "volume", r.id, "position", p.Position.String(), "bytes", written)
 	// The machine proposes the epoch only after the facts are written.
-	if how.forFlush {
-		return p, true, r.saveForFlush()
+	if how.forFlush || streams {
+		err = r.saveForFlush()
+	} else {
+		err = r.save()
 	}
-	return p, true, r.save()
+	tap.SealEnded(err == nil)
+	return p, true, err
 }
 
 // awaitMembers waits until one more epoch would leave no member of the in-sync set too far behind: invariant P7 of package protocol.
@@ -213,7 +218,7 @@ func (w *writer) sealByTime(a protocol.SealByTime) {
 	if !r.set.take(r.set.slots.seals, func(ctx context.Context) {
 		defer w.sealing.unlock()
 		r.mu.Lock()
-		how := sealOptions{always: w.needsFirstEpoch()}
+		how := sealOptions{always: a.Always || w.needsFirstEpoch()}
 		r.mu.Unlock()
 		if _, _, err := w.sealLocked(ctx, how); err != nil && ctx.Err() == nil {
 			r.set.log.Warn("an epoch can't be sealed", "volume", r.id, "err", err)

@@ -8,6 +8,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/fs/volume"
+	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/transfer"
 	"scstore/propagate"
 	"scstore/propagate/quicnet"
@@ -27,6 +28,7 @@ type server struct {
 // register makes the network bring requests to the server.
 func (sv *server) register(net Net) {
 	net.Handle(quicnet.KindVolumes, sv.serve)
+	net.Handle(quicnet.KindAppend, sv.serveLane)
 	net.Handle(quicnet.KindContent, sv.s.stock.Serve)
 	net.Answer(quicnet.KindHolds, sv.answerHolds)
 	net.Answer(quicnet.KindAlive, sv.answerAlive)
@@ -199,6 +201,9 @@ func (l library) Open(ctx context.Context, id scstore.VolumeID, at scstore.Posit
 	t, err := r.currentTable()
 	if err != nil {
 		return nil, nil, err
+	}
+	if at == core.TailName {
+		return r.openTail()
 	}
 	v, release, err := t.Open(at)
 	if err != nil {

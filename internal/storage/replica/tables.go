@@ -81,7 +81,7 @@ func (r *Replica) deleteTable() error {
 	if j := r.backfill.job; j != nil {
 		j.cancel(errStopped)
 	}
-	r.table, r.flattening.borrows = nil, false
+	r.table, r.facts.Tail, r.flattening.borrows = nil, nil, false
 	r.set.space.Freed()
 	r.set.stock.Remove(r.id)
 	r.devices.TakeRecent()

@@ -205,7 +205,7 @@ func (h *testHost) openStore() {
 		o.FS, o.SegmentSlots, o.ReserveBytes = &smallDisk{FS: data, dir: filepath.Join(h.dir, "data"), capacity: h.capacity, foreign: h.foreign}, 256, indexSpace+1<<20
 	}
 	if h.memory != nil {
-		o.FS, o.IndexDir, o.SegmentSlots = h.memory, h.w.t.TempDir(), 256
+		o.FS, o.IndexDir, o.SegmentSlots, o.Rebuild = h.memory, h.w.t.TempDir(), 256, true
 	}
 	if h.gate != nil {
 		h.gate.FS, o.FS = o.FS, h.gate

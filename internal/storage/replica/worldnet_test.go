@@ -170,6 +170,9 @@ func (s *testStream) sever() {
 func (w *world) carry(link [2]meta.DiskID, n int) bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()
+	if w.cuts[link] { // The stream was being opened while the link was cut.
+		return false
+	}
 	w.bytes[link] += int64(n)
 	limit, limited := w.limits[link]
 	if !limited || w.bytes[link] <= limit {

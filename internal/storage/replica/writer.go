@@ -16,7 +16,9 @@ import (
 	"scstore/fs/volume"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/device"
+	"scstore/internal/storage/replica/owner"
 	"scstore/internal/storage/replica/protocol"
+	"scstore/internal/storage/replica/table"
 )
 
 // writer serves a volume at its owner: it has the open volume and the device of the front ends, and it seals epochs.
@@ -26,6 +28,7 @@ type writer struct {
 
 	// A tenure begins and ends together with a change of the facts, so Replica.mu guards these.
 	volume *volume.Volume // open for writing; nil without a tenure
+	tap    *owner.Tap     // the table of that volume
 	// The target of a hand-off opens the device early, and requests wait until it is the owner. It stays the same
 	// device, so these connections continue.
 	device       *device.Handle
@@ -100,10 +103,10 @@ func (w *writer) adoptNow(fence scstore.Fence, start scstore.Position) error {
 	if start != (scstore.Position{}) && !r.facts.IsComplete(start) && r.table.Marked(start) {
 		r.facts.Partial = start
 	}
-	v, dirty, err := w.openVolume()
+	v, tap, dirty, err := w.openVolume()
 	if err == nil {
 		if err = r.save(); err == nil {
-			w.serve(v, dirty)
+			w.serve(v, tap, dirty)
 			r.carryOut(&state, r.owner.Step(protocol.TenureBegan{OwnerState: w.stateWithLease(&state)}))
 			w.checkLease()
 			return nil
@@ -116,20 +119,25 @@ func (w *writer) adoptNow(fence scstore.Fence, start scstore.Position) error {
 
 // openVolume opens the volume under the fence of the facts. dirty reports whether there are writes
 // that are in no epoch. Replica.mu is held.
-func (w *writer) openVolume() (v *volume.Volume, dirty bool, err error) {
+func (w *writer) openVolume() (v *volume.Volume, tap *owner.Tap, dirty bool, err error) {
 	r := w.r
 	if dirty, err = r.head.written(r.facts.Head); err != nil {
-		return nil, false, err
+		return nil, nil, false, err
 	}
-	v, err = r.table.OpenToWrite(r.facts.Fence, r.facts.Head)
-	return v, dirty, err
+	clean := r.facts.Head
+	if dirty {
+		clean = scstore.Position{}
+	}
+	tap = r.owner.NewTap(table.Tagged{Table: r.table.Table}, r.facts.Fence, clean)
+	v, err = r.table.OpenThrough(tap, r.facts.Fence, r.facts.Head)
+	return v, tap, dirty, err
 }
 
 // serve binds the device to the volume that was opened under the fence of the facts. Replica.mu is held.
-func (w *writer) serve(v *volume.Volume, dirty bool) {
+func (w *writer) serve(v *volume.Volume, tap *owner.Tap, dirty bool) {
 	r := w.r
 	old := w.volume
-	w.volume, w.servedAt = v, r.set.now()
+	w.volume, w.tap, w.servedAt = v, tap, r.set.now()
 	r.owner.PushFrom(packedTable{r.table})
 	if w.obey(); w.device == nil {
 		w.openDevice()
@@ -301,7 +309,7 @@ func (w *writer) surrender() error {
 func (w *writer) close() {
 	if w.volume != nil {
 		_ = w.volume.Close()
-		w.volume = nil
+		w.volume, w.tap = nil, nil
 	}
 }
 

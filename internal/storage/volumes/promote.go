@@ -261,5 +261,6 @@ func promoteReport(part *promoted, hosts cluster.Hosts) api.PromoteReport {
 		Position: r.Position, Head: r.Head, Fence: r.Fence,
 		Epochs: r.Epochs, Bytes: r.Bytes, Extents: r.Extents, Seconds: r.Seconds, Unknown: r.Unknown, Anew: r.Anew, SizeBytes: r.SizeBytes,
 		Reachable: hosts.Names(r.Reachable), Silent: hosts.Names(r.Silent), Unconfirmed: r.Unconfirmed, Degraded: part.degraded,
+		SilentInSync: hosts.Names(r.SilentMembers),
 	}
 }

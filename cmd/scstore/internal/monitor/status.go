@@ -180,7 +180,8 @@ func printCluster(w io.Writer, c api.Cluster) {
 	}
 	majority := "yes, in every group"
 	if !c.Majority {
-		majority = "no: volumes can be read and written where they are, unless they are sync or auto; nothing else can be changed"
+		majority = "no: volumes can be read and written where they are, unless they fail over automatically or have lost a sync copy; " +
+			"nothing else can be changed"
 	}
 	line("majority", "%s", majority)
 	switch s := c.Survives; {

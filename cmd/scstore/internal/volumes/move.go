@@ -215,13 +215,7 @@ out are kept as the branch NAME@diverged-FENCE, which you can read, export and c
 					e.Message("volume %q: %s is the owner now", r.Volume, r.To)
 				}
 				for _, each := range append([]api.PromoteReport{r}, r.Others...) {
-					if each.Degraded {
-						e.Message("warning: a copy of volume %q is out of sync, and flushes succeed without it until it catches up, "+
-							"even with --degrade-after never", each.Volume)
-					}
-					if each.Unconfirmed {
-						e.Message("%s has not confirmed that it serves volume %q: see scstore status at that host", each.To, each.Volume)
-					}
+					warnOfPromote(e, each)
 				}
 				anew := func(r api.PromoteReport) bool { return r.Anew }
 				if r.DryRun && !req.LoseEverything && (r.Anew || slices.ContainsFunc(r.Others, anew)) {
@@ -236,6 +230,21 @@ out are kept as the branch NAME@diverged-FENCE, which you can read, export and c
 	cmd.Flags().BoolVar(&req.LoseEverything, "lose-everything", false,
 		"start with an empty disk, or with the base, if no reachable host has a complete copy")
 	return cmd
+}
+
+func warnOfPromote(e *cli.Env, r api.PromoteReport) {
+	if hosts := strings.Join(r.SilentInSync, " or "); hosts != "" && r.DryRun {
+		e.Message("warning: flushed writes of volume %q may be left out; to keep them all, start host %s first", r.Volume, hosts)
+	} else if hosts != "" {
+		e.Message("warning: flushed writes of volume %q may have been left out, because its in-sync copy did not answer (host %s)", r.Volume, hosts)
+	}
+	if r.Degraded {
+		e.Message("warning: a copy of volume %q is out of sync, and flushes succeed without it until it catches up, "+
+			"even with --degrade-after never", r.Volume)
+	}
+	if r.Unconfirmed {
+		e.Message("%s has not confirmed that it serves volume %q: see scstore status at that host", r.To, r.Volume)
+	}
 }
 
 func printPromote(w io.Writer, r api.PromoteReport) {
@@ -266,6 +275,8 @@ func lossText(r api.PromoteReport) string {
 		return fmt.Sprintf("all writes: nothing of its %s was ever committed", show.Size(r.SizeBytes))
 	case r.Anew:
 		return "all writes: " + amountText(r)
+	case r.Epochs == 0 && len(r.SilentInSync) > 0:
+		return "the last writes, of unknown size"
 	case r.Epochs == 0 && r.Bytes == nil:
 		return "no write that the cluster still knows of"
 	case r.Epochs == 0:

@@ -40,6 +40,7 @@ type Facts struct {
 	Holds   []scstore.Position `json:"holds,omitempty"`   // complete here, rising
 	Partial scstore.Position   `json:"partial"`           // of a map with missing blocks; zero: no block is missing
 	Jump    *JumpFacts         `json:"jump,omitempty"`    // the blocks above the newest mark; nil: an owner's writes, or none
+	Tail    *Tail              `json:"tail,omitempty"`    // what a copy has from the owner's stream
 
 	Draining *Draining  `json:"draining,omitempty"` // a hand-off from this host that is in doubt
 	Left     []Leftover `json:"left,omitempty"`     // writes under fences that were lost to a promote

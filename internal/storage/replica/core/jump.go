@@ -54,7 +54,7 @@ func (h *Here) leads(v *View, other meta.DiskID) bool {
 	if i := slices.IndexFunc(v.Replicas, func(m meta.Replica) bool { return m.Disk == other }); i >= 0 {
 		theirs = v.Replicas[i].Complete
 	}
-	return slices.ContainsFunc(h.Holds, func(at scstore.Position) bool {
+	return h.Tail != nil && h.Tail.Base.Compare(theirs) >= 0 || slices.ContainsFunc(h.Holds, func(at scstore.Position) bool {
 		return at.Compare(theirs) > 0 && (v.InHistory(at) || v.Ahead(at))
 	})
 }

@@ -42,6 +42,9 @@ func (r *Retention) reasons(v *View, h *Here) []Keep {
 	if j := h.Jump; j != nil {
 		list.add(PriorityInUse, ReasonTransfer, "", j.From, j.To)
 	}
+	if t := h.Tail; t != nil {
+		list.add(PriorityPromised, ReasonPlacement, "", t.Base)
+	}
 	mine, _ := v.Mine()
 	list.add(PriorityPromised, ReasonMoment, "", mine.Kept)
 	list.add(PriorityInUse, ReasonReported, "", slices.Concat(mine.Holds, h.UnderWay, []scstore.Position{mine.Partial})...)

@@ -27,7 +27,7 @@ func Unknown(v *View, h *Here) scstore.Position {
 // that. hasStart says whether the store shows the position at which the tenure begins.
 func Contradiction(v *View, f *Facts, hasStart bool) string {
 	head, t := v.Record.Head, v.Tenure
-	committed := head.Fence == t.Fence // an epoch of this tenure is committed, which only this host can do
+	committed := head.Fence == t.Fence && head != v.Start // an epoch of this tenure is committed, which only this host can do
 	mine, _ := v.Mine()
 	switch {
 	case t.Holder != v.Disk || t.Phase == meta.PhaseRevoked:
@@ -36,6 +36,7 @@ func Contradiction(v *View, f *Facts, hasStart bool) string {
 	case f.Fence != 0 || t.Fence <= f.Floor || len(f.Left) > 0:
 	case committed:
 		return fmt.Sprintf("the log has position %s of this host, whose store does not know that it wrote the volume", head)
+	case f.Tail != nil && f.Tail.Fence < v.Start.Fence && v.Start.Fence == t.Fence: // this host has yet to name its tail
 	case holds(mine, v.Start) && v.Start != scstore.Position{} && !hasStart:
 		return fmt.Sprintf("the log says that this host has position %s, and its store does not have it", v.Start)
 	}

@@ -106,6 +106,7 @@ const (
 	Yield                 // end the tenure, and discard writes that are not in the history
 	Adopt                 // write under the tenure's fence, from its start on
 	Learn                 // fetch the map of the tenure's start; then Adopt
+	NameTail              // give the tail the position that a successor has made of it
 	Bury                  // delete this host's copy of the removed volume
 )
 
@@ -180,6 +181,8 @@ func Next(v *View, h *Here) Step {
 			return Surrender
 		}
 		return Bury
+	case AdoptedTail(v, h) != scstore.Position{}:
+		return NameTail
 	}
 	switch h.Role {
 	case Owner, Fenced:

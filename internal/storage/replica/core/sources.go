@@ -118,6 +118,10 @@ func RepairSources(v *View, read scstore.Position, told Confirmed, rtt func(meta
 				s.Positions = append(s.Positions, at)
 			}
 		}
+		// A copy that has yet to fetch an adopted position has most of its blocks in its own tail.
+		if slices.ContainsFunc(v.Grants, func(g meta.Grant) bool { return g.Adopted() && m.Complete.Compare(g.Start) < 0 }) {
+			s.Positions = slices.Insert(s.Positions, 0, TailName)
+		}
 		if m.Disk != v.Disk && len(m.Holds) > 0 {
 			list = append(list, s)
 		}

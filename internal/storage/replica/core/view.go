@@ -52,6 +52,7 @@ type View struct {
 	InSync     []meta.SiteID
 	Protection meta.Protection
 	Promises   bool               // the group has meta.LevelPromises
+	Streams    bool               // the group has meta.LevelStreams
 	Together   []scstore.VolumeID // the volumes of its VM, if they are sealed at common moments
 	AtMoment   bool               // their heads are such a moment
 	Uncredited bool               // a copy has that moment, and the log does not count it
@@ -80,6 +81,7 @@ func ViewOf(st *meta.State, self Self, id scstore.VolumeID) View {
 	v.SingleCopy = v.Record.Kind == meta.KindVolume && st.TermsOf(id).Copies == 1
 	v.Protection, v.Session = st.ProtectionOf(id), st.Session(self.Disk)
 	v.Promises, v.Together = st.Level() >= meta.LevelPromises, st.SealedTogether(id)
+	v.Streams = st.Level() >= meta.LevelStreams
 	v.AtMoment = len(v.Together) > 0 && st.AtMoment(id)
 	v.Uncredited = v.AtMoment && slices.ContainsFunc(v.Replicas, func(r meta.Replica) bool { return uncredited(st, v.Together, r) })
 	v.Start, v.Expendable, v.Restoring = v.StartOf(v.Tenure.Fence), st.Past().Expendable(id), st.Past().Restoring(id)

@@ -37,9 +37,11 @@ func (s *surroundings) Waits() bool   { return s.waits }
 
 func (s *surroundings) LeaseHolds() bool { return !time.Now().Before(s.leaseFrom) }
 
-func (s *surroundings) Flush(context.Context) error {
+func (s *surroundings) AwaitPace(context.Context) {}
+
+func (s *surroundings) Flush(_ context.Context, syncHere func() error) error {
 	s.calls = append(s.calls, "copies")
-	return nil
+	return syncHere()
 }
 
 func (s *surroundings) Await(_ context.Context, condition func() (bool, error)) error {

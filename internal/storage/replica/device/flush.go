@@ -7,7 +7,6 @@ import (
 	"golang.org/x/time/rate"
 
 	"scstore/internal/base/failpoint"
-	"scstore/internal/storage/replica/message"
 )
 
 // slowFlush is the time after which a flush always gets a line in the log.
@@ -20,22 +19,18 @@ func NewFlushLines() *rate.Limiter {
 	return rate.NewLimiter(perSecond, burst)
 }
 
-// Flush makes all writes durable: here, and in mode sync also at the members of the in-sync set. protocol.MayAnswerFlush decides when these
-// have them. With automatic failover, the answer also waits until the owner's lease holds.
+// Flush makes all writes durable: here, and in mode sync also at the members of the in-sync set. Package protocol decides when these have
+// them. With automatic failover, the answer also waits until the owner's lease holds.
 func (h *Handle) Flush(ctx context.Context) error {
 	if h.ReadOnly() {
-		return h.flushHere(ctx, false)
+		return h.flushHere(ctx)
 	}
-	// The seal of a small epoch syncs it. A large one is synced here, where no lock is held meanwhile.
-	unsealed := h.unsealed.Load()
-	sealSyncs := h.flusher.Waits() && unsealed > 0 && unsealed <= message.MaxPushBytes
-	if err := h.flushHere(ctx, sealSyncs); err != nil {
+	flush := h.flushHere
+	if h.flusher.Waits() && !failpoint.Planted("flush-waits-for-no-copy") {
+		flush = h.flushEverywhere
+	}
+	if err := flush(ctx); err != nil {
 		return err
-	}
-	if sealSyncs || h.flusher.Waits() {
-		if err := h.flushToCopies(ctx); err != nil {
-			return err
-		}
 	}
 	if h.flusher.LeaseHolds() {
 		return nil
@@ -48,26 +43,21 @@ func (h *Handle) Flush(ctx context.Context) error {
 	})
 }
 
-// flushHere checks that the device is still served, and syncs its writes unless a seal will.
-func (h *Handle) flushHere(ctx context.Context, sealSyncs bool) error {
+// flushHere checks that the device is still served, and syncs its writes.
+func (h *Handle) flushHere(ctx context.Context) error {
 	v, done, err := h.use()
 	if err != nil {
 		return err
 	}
 	defer done()
-	if sealSyncs {
-		return nil
-	}
 	return v.Flush(ctx)
 }
 
-// flushToCopies waits until the in-sync set has all earlier writes.
-func (h *Handle) flushToCopies(ctx context.Context) (err error) {
+// flushEverywhere syncs here while the members of the in-sync set do the same.
+func (h *Handle) flushEverywhere(ctx context.Context) error {
 	host := h.of.host
 	began := host.Now()
-	if !failpoint.Planted("flush-waits-for-no-copy") {
-		err = h.flusher.Flush(ctx)
-	}
+	err := h.flusher.Flush(ctx, func() error { return h.flushHere(ctx) })
 	if waited := host.Now() - began; err != nil || waited > slowFlush || host.FlushLines.Allow() {
 		host.Logger.Debug("a flush has waited for the in-sync set",
 			"volume", h.of.id, "waited", waited, "unsealed_bytes", h.unsealed.Load(), "err", err)

@@ -59,7 +59,8 @@ type Blocks interface {
 // Flusher is the owner's side of the write path. Package owner documents the methods.
 type Flusher interface {
 	Waits() bool
-	Flush(ctx context.Context) error
+	Flush(ctx context.Context, syncHere func() error) error
+	AwaitPace(ctx context.Context)
 	LeaseHolds() bool
 }
 

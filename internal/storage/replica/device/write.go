@@ -39,6 +39,9 @@ func (h *Handle) Discard(off, length int64) error {
 // to give up.
 func (h *Handle) counted(n int64, request func(v *volume.Volume) error) error {
 	host := h.of.host
+	if !h.ReadOnly() {
+		h.flusher.AwaitPace(h.revoked)
+	}
 	for refusedAt := time.Duration(0); ; {
 		changed, gains := false, host.Space.Gains()
 		err := h.with(func(v *volume.Volume) error {

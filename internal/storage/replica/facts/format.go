@@ -33,7 +33,7 @@ var castagnoli = crc32.MakeTable(crc32.Castagnoli)
 // can, and otherwise says that they are newer, not that they are damaged.
 func formatOf(f *core.Facts) int {
 	switch {
-	case len(f.Awaited) > 0:
+	case len(f.Awaited) > 0 || f.Tail != nil:
 		return format + 2
 	case f.Acquired || f.OnePerSite:
 		return format + 1

@@ -127,6 +127,7 @@ type HoldsAsk struct {
 // Holds is the answer.
 type Holds struct {
 	Complete []scstore.Position // rising
+	Tail     scstore.Position   // the base of a tail that a successor can adopt; zero is left out, for hosts below meta.LevelStreams
 	Mapped   scstore.Position   // whose map is there beyond the last of them; zero for none
 	Blocks   uint64             // that change between the two
 	Extents  uint64             // that they make
@@ -211,6 +212,10 @@ func (m *Holds) wire(c *codec) {
 	number(c, &m.Blocks)
 	number(c, &m.Extents)
 	c.require(m.Blocks <= maxVolumeBlocks && m.Extents <= m.Blocks && (m.Mapped != scstore.Position{} || m.Blocks == 0))
+	if m.Tail != (scstore.Position{}) || c.reading && len(c.b) > 0 {
+		c.position(&m.Tail)
+		c.require(m.Tail != scstore.Position{})
+	}
 }
 
 func (m *AliveAsk) wire(c *codec) { c.volume(&m.Volume) }

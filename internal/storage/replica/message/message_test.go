@@ -54,7 +54,11 @@ func moveMessages() map[string]moveMessage {
 	pushed := Pushed{at(6, 80)}
 	dq, d := DigestAsk{one, at(6, 80), scstore.Extent{First: 256, Count: 4096}}, Digest{scstore.Digest{7, 7}}
 	notice, forward := Notice{StepExpect, id, 3, []scstore.VolumeID{one, two}}, Forward{Volume: one, Offset: 513, Length: 8192}
+	appended := Appended{Boot: 4, Taken: 5096, Has: at(6, 80), Sync: true}
 	return map[string]moveMessage{
+		"append":   {someAppend, someAppend.AppendTo(nil, new(runs.Encoder))[lengthBytes:], parsed(ParseAppend)},
+		"appended": {appended, appended.AppendTo(nil)[lengthBytes:], parsed(ParseAppended)},
+
 		"notice":  {notice, notice.AppendTo(nil), parsed(ParseNotice)},
 		"forward": {forward, forward.AppendTo(nil), parsed(ParseForward)},
 
@@ -126,6 +130,14 @@ func TestMessage_RefusesWhatIsCutChangedOrNewer(t *testing.T) {
 				t.Errorf("%s with byte %d set: got %v, want ErrCorrupt", name, i, err)
 			}
 		}
+	}
+}
+
+func TestHolds_NamesATailAfterAllThatEarlierReleasesRead(t *testing.T) {
+	earlier := Holds{Complete: []scstore.Position{at(3, 3)}}
+	m := Holds{Complete: earlier.Complete, Tail: at(3, 4)}
+	if got, err := ParseHolds(m.AppendTo(nil)); err != nil || got.Tail != m.Tail || !bytes.HasPrefix(m.AppendTo(nil), earlier.AppendTo(nil)) {
+		t.Errorf("got %+v, %v", got, err)
 	}
 }
 

@@ -48,6 +48,9 @@ type PromoteReport struct {
 	Anew      bool             // the volume begins again, empty or as its base: all writes are lost
 	SizeBytes int64            // of the volume
 
+	// SilentMembers are the hosts of the in-sync set, if none of them has replied. They may have flushed writes that are left out.
+	SilentMembers []meta.DiskID
+
 	// Unconfirmed says that To is the owner, but has not reported in time that it serves the volume.
 	Unconfirmed bool
 }
@@ -71,7 +74,12 @@ type promotion struct {
 	// lenders has an entry for each position that the owner has yet to fetch: the hosts that have it.
 	lenders [][]meta.DiskID
 
-	settled bool // the log has the reports of all hosts that replied
+	// chosen is the committed position from which the history continues, and adopted the disk whose later writes it keeps, if any.
+	chosen  core.Choice
+	adopted meta.DiskID
+	view    core.View                        // as of that choice
+	tails   map[meta.DiskID]scstore.Position // of the hosts that replied
+	settled bool                             // the log has the reports of all hosts that replied
 
 	mu      sync.Mutex
 	answers map[meta.DiskID]message.Holds
@@ -124,11 +132,15 @@ func (p *promotion) run(ctx context.Context, to meta.DiskID) (PromoteReport, err
 		p.begun = true
 		p.m.o.Logger.Warn("the right to write was revoked", "volume", p.id, "fence", uint64(p.fence), "owner", p.owner)
 	}
-	if err := p.assess(ctx, to, p.fence, &report); err != nil {
+	if err := p.reassess(ctx, to, &report); err != nil {
 		return report, err
 	}
 	report.Fence = p.fence + 1
-	op := meta.Promote{ID: p.id, Fence: report.Fence, Position: report.Position, Holder: report.To, Loss: report.loss()}
+	promote := meta.Promote{ID: p.id, Fence: report.Fence, Position: p.chosen.At, Holder: report.To, Loss: report.loss()}
+	var op meta.Op = promote
+	if p.adopted != "" {
+		op = meta.Adopt{Succeed: meta.Succeed{Promote: promote}, From: p.adopted, Members: core.AnsweringMembers(&p.view, p.tails)}
+	}
 	if err := p.propose(ctx, op); err != nil {
 		return report, scstore.Hint(fmt.Errorf("the old owner is fenced, but the volume has no new owner yet: %w", err), "run scstore volume promote again")
 	}
@@ -146,6 +158,37 @@ func (p *promotion) assess(ctx context.Context, to meta.DiskID, revoked scstore.
 		return err
 	}
 	return p.choose(ctx, to, report)
+}
+
+// reassess follows the revocation. It does not settle for less than the first replies have shown, because the user may have relied on those.
+func (p *promotion) reassess(ctx context.Context, to meta.DiskID, report *PromoteReport) error {
+	sources := p.sources()
+	if err := p.ask(ctx, p.fence); err != nil {
+		return err
+	}
+	replies := func(disk meta.DiskID) bool {
+		_, ok := p.answers[disk]
+		return ok
+	}
+	if len(sources) > 0 && !slices.ContainsFunc(sources, replies) {
+		err := fmt.Errorf("the old owner is fenced, but host %s, which has the newest data, has not confirmed that, "+
+			"so the volume has no new owner yet: %w", p.m.o.HostName(sources[0]), scstore.ErrUnreachable)
+		return scstore.Hint(err, "check that host's links to the voters, or stop it to go on without its data; then promote again")
+	}
+	return p.choose(ctx, to, report)
+}
+
+// sources returns the hosts of which any one has all that the present choice keeps.
+func (p *promotion) sources() []meta.DiskID {
+	switch members := core.AnsweringMembers(&p.view, p.tails); {
+	case len(members) > 0:
+		return members
+	case p.adopted != "":
+		return []meta.DiskID{p.adopted}
+	case p.chosen.At != scstore.Position{}:
+		return p.chosen.Disks
+	}
+	return nil
 }
 
 // read finds the owner, with a linearizable read.
@@ -342,13 +385,16 @@ func (p *promotion) choose(ctx context.Context, to meta.DiskID, report *PromoteR
 		return scstore.Hint(fmt.Errorf("host %s does not answer: %w", p.m.o.HostName(to), scstore.ErrUnreachable), "choose another host, or leave the choice to scstore")
 	}
 	var told []scstore.Position
-	for _, m := range p.answers {
-		told = append(told, m.Complete...)
+	p.tails = map[meta.DiskID]scstore.Position{}
+	for disk, m := range p.answers {
+		told, p.tails[disk] = append(told, m.Complete...), m.Tail
 	}
 	var c core.Choice
 	var err error
 	settled := func() bool {
-		err = p.m.o.Log.View(p.group, func(st *meta.State) { c = core.Choose(st, p.id, report.Reachable, told) })
+		err = p.m.o.Log.View(p.group, func(st *meta.State) {
+			c, p.view = core.Choose(st, p.id, report.Reachable, told), core.ViewOf(st, p.m.o.Self, p.id)
+		})
 		return err != nil || c.Settled()
 	}
 	if p.settled = retry.Until(ctx, reportPatience, settled); !p.settled && ctx.Err() != nil {
@@ -370,7 +416,38 @@ func (p *promotion) choose(ctx context.Context, to meta.DiskID, report *PromoteR
 	}
 	report.Complete = slices.Contains(c.Disks, report.To)
 	p.lossOf(report)
+	p.chosen = c
+	p.adopt(report, to != "")
+	p.noteSilentMembers(report)
 	return nil
+}
+
+// noteSilentMembers says so if flushed writes may be left out. The log does not know those, so no count of epochs shows them.
+func (p *promotion) noteSilentMembers(report *PromoteReport) {
+	report.SilentMembers = nil
+	if len(core.AnsweringMembers(&p.view, p.tails)) > 0 || slices.Contains(report.Reachable, p.owner) {
+		return
+	}
+	for _, r := range p.view.Replicas {
+		if r.Synced {
+			report.SilentMembers = append(report.SilentMembers, r.Disk)
+		}
+	}
+	if len(report.SilentMembers) > 0 && !p.recovered {
+		report.Unknown += ", also if it was flushed"
+	}
+}
+
+// adopt decides whose writes after the chosen position the history keeps. Unless the new owner is fixed, that host becomes it.
+func (p *promotion) adopt(report *PromoteReport, fixed bool) {
+	report.Position = p.chosen.At
+	if p.adopted = core.Adoption(&p.view, p.chosen, p.tails, report.To); p.adopted == "" {
+		return
+	}
+	if !fixed {
+		report.To = p.adopted
+	}
+	report.Position, report.Complete = meta.AdoptedPosition(p.fence+1, p.chosen.At), report.To == p.adopted
 }
 
 // sort enters the reachable and the silent hosts in the report.

@@ -70,11 +70,17 @@ func (m *Mover) TakeOver(ctx context.Context, s Succession) error {
 		return err
 	}
 	for _, t := range open {
-		op := t.succeed(got, s.Waited)
+		t.report.To = got.Successor
+		t.adopt(&t.report, true)
+		succeed := t.succeed(got, s.Waited)
+		var op meta.Op = succeed
+		if t.adopted != "" {
+			op = meta.Adopt{Succeed: succeed, From: t.adopted, Members: core.AnsweringMembers(&t.view, t.tails), ByCluster: true}
+		}
 		if err := t.propose(ctx, op); err != nil {
 			return err
 		}
-		t.tell(ctx, op)
+		t.tell(ctx, succeed)
 	}
 	return nil
 }
@@ -154,7 +160,7 @@ func (t *takeover) ask(ctx context.Context) error {
 
 // estimate returns this host's own bound on the span of the writes that would be lost; 0 if it has none.
 func (t *takeover) estimate(p meta.Protection) time.Duration {
-	if lag, known := t.m.o.Lag(t.id, t.report.Position, time.Since(t.renewed)); known {
+	if lag, known := t.m.o.Lag(t.id, t.chosen.At, time.Since(t.renewed)); known {
 		return lag + core.Hold(p)
 	}
 	return 0
@@ -163,7 +169,7 @@ func (t *takeover) estimate(p meta.Protection) time.Duration {
 // succeed returns the entry that carries a verdict out for the volume, and reports it.
 func (t *takeover) succeed(got verdict.Verdict, waited time.Duration) meta.Succeed {
 	op := meta.Succeed{
-		Promote:  meta.Promote{ID: t.id, Fence: t.fence + 1, Position: t.report.Position, Holder: got.Successor, Loss: t.report.loss()},
+		Promote:  meta.Promote{ID: t.id, Fence: t.fence + 1, Position: t.chosen.At, Holder: got.Successor, Loss: t.report.loss()},
 		Lossless: got.Loss == verdict.Unflushed, TakenAtMs: wallclock.Now().UnixMilli(),
 	}
 	if !op.Lossless {
@@ -186,7 +192,7 @@ func (t *takeover) tell(ctx context.Context, op meta.Succeed) {
 	if !op.Lossless {
 		loss = fmt.Sprintf("the writes of at most %d s", op.Loss.Seconds)
 	}
-	o.Logger.Warn("volume taken over", "volume", op.ID, "from", t.owner, "to", op.Holder, "reason", reason, "position", op.Position.String(),
+	o.Logger.Warn("volume taken over", "volume", op.ID, "from", t.owner, "to", op.Holder, "reason", reason, "position", last.Position.String(),
 		"lossless", op.Lossless, "lost_epochs", op.Loss.Epochs, "loses", loss, "silent_hosts", t.report.Silent)
 	o.TakenOver(ctx, op.ID, t.group)
 }

@@ -10,6 +10,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/message"
 	"scstore/internal/storage/replica/protocol"
+	"scstore/propagate"
 	"scstore/propagate/quicnet"
 )
 
@@ -27,6 +28,7 @@ type Changes interface {
 // Net is the network between hosts. Package quicnet documents the errors.
 type Net interface {
 	Request(ctx context.Context, to meta.DiskID, class quicnet.Class, kind quicnet.Kind, payload []byte) ([]byte, error)
+	OpenStream(ctx context.Context, to meta.DiskID, class quicnet.Class, kind quicnet.Kind) (propagate.Stream, error)
 	Version(to meta.DiskID) uint16
 }
 

@@ -33,7 +33,13 @@ type Host struct {
 	Propose func(protocol.Propose) bool
 	// SiteChanged tells people of that action, and may take its time.
 	SiteChanged func(ctx context.Context, id scstore.VolumeID, site meta.SiteID, inSync bool)
+
+	lanes        lanes
+	journalBytes atomic.Int64 // The journals of all volumes take so much memory.
 }
+
+// MaxJournalsBytes is the memory of all journals of a host above which each may only have a little.
+const MaxJournalsBytes = 512 << 20
 
 // Volume is the host's copy of the runner's volume.
 type Volume interface {
@@ -61,10 +67,13 @@ type Runner struct {
 	// Every request of a guest reads these two, so they need no lock.
 	waits    atomic.Bool
 	leaseEnd atomic.Int64 // This is a time of Host.LeaseClock, noLease or leaseOver.
+	// paced is closed when the guest's writes may go on. It is nil while they need not wait.
+	paced atomic.Pointer[chan struct{}]
 
 	mu           sync.Mutex
 	machine      *protocol.Owner
 	changes      Changes
+	journalBytes int64
 	flushes      uint64 // So many flushes have arrived.
 	waiting      map[uint64]chan error
 	releaseSeals chan struct{} // It is closed to end the hold on seals.
@@ -72,7 +81,8 @@ type Runner struct {
 
 // New returns the runner of a volume.
 func New(host *Host, id scstore.VolumeID, volume Volume) *Runner {
-	machine := protocol.NewOwner(protocol.Options{Volume: id, SealInterval: host.SealInterval, Peers: host.Peers})
+	crowded := func() bool { return host.journalBytes.Load() > MaxJournalsBytes }
+	machine := protocol.NewOwner(protocol.Options{Volume: id, SealInterval: host.SealInterval, Peers: host.Peers, Crowded: crowded})
 	return &Runner{host: host, id: id, volume: volume, machine: machine, waiting: map[uint64]chan error{}}
 }
 
@@ -90,6 +100,10 @@ func (r *Runner) step(event protocol.OwnerEvent) (rest []protocol.Action) {
 			rest = append(rest, action)
 		}
 	}
+	if bytes := r.machine.JournalBytes(); bytes != r.journalBytes {
+		r.host.journalBytes.Add(bytes - r.journalBytes)
+		r.journalBytes = bytes
+	}
 	return rest
 }
 
@@ -102,6 +116,10 @@ func (r *Runner) start(action protocol.Action) bool {
 		r.host.Propose(a)
 	case protocol.Push:
 		r.startPush(a)
+	case protocol.Append:
+		r.host.send(r, a)
+	case protocol.HoldWrites:
+		r.holdWrites(a.Hold)
 	case protocol.Answer:
 		r.answer(a)
 	case protocol.SetTimer:
@@ -143,27 +161,70 @@ func (r *Runner) tell(action protocol.Action) bool {
 	return true
 }
 
-// Flush returns when all earlier writes are committed, and are on stable storage here and at each member of the in-sync set. It has no time
-// limit of its own. Errors: ErrFenced, ErrClosed; those of a seal; ctx's cause.
-func (r *Runner) Flush(ctx context.Context) error {
-	answer := make(chan error, 1)
-	r.mu.Lock()
-	r.flushes++
-	number := r.flushes
-	r.waiting[number] = answer
-	r.step(protocol.FlushArrived{Number: number})
-	r.mu.Unlock()
+// Flush returns when all earlier writes are on stable storage here and at each member of the in-sync set. It calls syncHere while the copies
+// sync. It has no time limit of its own. Errors: ErrFenced, ErrClosed; those of syncHere and of a seal; ctx's cause.
+func (r *Runner) Flush(ctx context.Context, syncHere func() error) error {
+	number, answer := r.beginFlush(false)
+	if err := syncHere(); err != nil {
+		r.abandon(number)
+		return err
+	}
+	return r.await(ctx, number, answer)
+}
 
+// Commit is Flush that also waits until the history has the writes. Their seal syncs them here.
+func (r *Runner) Commit(ctx context.Context) error {
+	number, answer := r.beginFlush(true)
+	return r.await(ctx, number, answer)
+}
+
+func (r *Runner) beginFlush(commits bool) (number uint64, answer chan error) {
+	answer = make(chan error, 1)
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.flushes++
+	r.waiting[r.flushes] = answer
+	r.step(protocol.FlushArrived{Number: r.flushes, Commits: commits})
+	return r.flushes, answer
+}
+
+func (r *Runner) await(ctx context.Context, number uint64, answer chan error) error {
 	select {
 	case err := <-answer:
 		return err
 	case <-r.host.Closed:
 		return fmt.Errorf("this host is closing: %w", scstore.ErrClosed)
 	case <-ctx.Done():
-		r.mu.Lock()
-		defer r.mu.Unlock()
-		delete(r.waiting, number)
+		r.abandon(number)
 		return context.Cause(ctx)
+	}
+}
+
+func (r *Runner) abandon(number uint64) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	delete(r.waiting, number)
+}
+
+// holdWrites carries that action out. mu is held.
+func (r *Runner) holdWrites(hold bool) {
+	if hold {
+		r.paced.Store(new(make(chan struct{})))
+	} else {
+		close(*r.paced.Swap(nil))
+	}
+}
+
+// AwaitPace returns when the guest may write, which it may not while it is too far ahead of a member of the in-sync set.
+func (r *Runner) AwaitPace(ctx context.Context) {
+	paced := r.paced.Load()
+	if paced == nil {
+		return
+	}
+	select {
+	case <-*paced:
+	case <-r.host.Closed:
+	case <-ctx.Done():
 	}
 }
 

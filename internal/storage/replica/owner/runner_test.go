@@ -32,6 +32,10 @@ type surroundings struct {
 	stored  atomic.Uint64 // The copy has this epoch.
 	silent  atomic.Bool   // The copy does not answer.
 	noSlot  atomic.Bool   // Too many pushes are in flight.
+
+	streams bool         // The copy is a member that follows the stream.
+	lanes   atomic.Int64 // So many lanes were opened.
+	breaks  atomic.Bool  // The lane breaks at its next message.
 }
 
 func surround(t *testing.T) *surroundings {
@@ -63,7 +67,7 @@ func (s *surroundings) state() protocol.OwnerState {
 		Self: core.Self{Disk: "a", Site: "a"}, Live: true,
 		Record: meta.Record{Head: at(s.head)}, Tenure: meta.Tenure{Holder: "a", Fence: 1},
 		Placement: meta.Placement{Mode: meta.ModeSync, Sites: []meta.SiteID{"b"}}, InSync: []meta.SiteID{"b"},
-		Replicas: []meta.Replica{{Disk: "b", Site: "b", Complete: at(1)}},
+		Replicas: []meta.Replica{{Disk: "b", Site: "b", Complete: at(1), Synced: s.streams}}, Streams: s.streams,
 	}
 	for e := range s.head {
 		v.History = append(v.History, meta.Point{Position: at(e + 1)})
@@ -113,7 +117,7 @@ func (s *surroundings) Request(ctx context.Context, _ meta.DiskID, _ quicnet.Cla
 
 func (s *surroundings) flushInBackground(ctx context.Context) <-chan error {
 	done := make(chan error, 1)
-	go func() { done <- s.Flush(ctx) }()
+	go func() { done <- s.Commit(ctx) }()
 	synctest.Wait()
 	return done
 }

@@ -43,6 +43,7 @@ type (
 	SealByTime struct {
 		Together   []scstore.VolumeID // These volumes of a VM are sealed at one moment.
 		Uncredited bool               // They need a new moment even if none was written.
+		Always     bool               // A copy needs a new epoch even if nothing was written.
 	}
 
 	// HoldSeals lets no seal begin until [ReleaseSeals].
@@ -61,7 +62,25 @@ type (
 		Probe     bool // The copy has reported To already, so the host only checks that it answers.
 	}
 
-	// Answer ends the flushes with the numbers from First to Last.
+	// FollowChanges makes the host pass on the changes under a fence, beginning with [ChangesFollow]. With 0 it passes on none.
+	FollowChanges struct{ Fence scstore.Fence }
+
+	// Append sends a copy the next changes of the stream, after all earlier ones. The host replies with [Appended].
+	Append struct {
+		Disk      meta.DiskID
+		Fence     scstore.Fence
+		Session   Session
+		Base      scstore.Position // The session begins at this position and at From. It is zero in the later messages.
+		From      Offset
+		Changes   []Change
+		Sync      bool // The copy answers when all changes so far are on stable storage.
+		SizeBytes int64
+	}
+
+	// HoldWrites makes the guest's writes wait before they begin, or lets them go on.
+	HoldWrites struct{ Hold bool }
+
+	// Answer ends the flushes with the numbers from First to Last, unless they have ended already.
 	Answer struct {
 		First, Last uint64
 		Err         error
@@ -120,6 +139,27 @@ type (
 		Err error
 	}
 
+	// ReturnTo stops the work on the table's head, and makes that show a complete position.
+	ReturnTo struct{ At scstore.Position }
+
+	// SaveTail replaces the tail in the facts, durably. If it has writes, the facts also say that they lie above the mark of its base.
+	SaveTail struct{ Tail core.Tail }
+
+	// StoreWrites writes some changes of the stream to the table's head.
+	StoreWrites struct{ Changes []Change }
+
+	// StoreMark marks the table's head as the base of a new tail, and saves both durably.
+	StoreMark struct{ Tail core.Tail }
+
+	// AnswerAppend tells the owner how much of the stream the copy has, or why it has refused the message.
+	AnswerAppend struct {
+		Err   error
+		Boot  uint64
+		Taken Offset
+		Has   scstore.Position
+		Sync  bool // The host first syncs its store, which it may do for several answers at once.
+	}
+
 	// RefuseFence makes the host refuse all data under a fence and lower ones, durably.
 	RefuseFence struct{ Fence scstore.Fence }
 
@@ -127,6 +167,8 @@ type (
 	AnswerHolds struct {
 		Complete []scstore.Position
 		Mapped   scstore.Position
+		Tail     scstore.Position // This is the base of a tail that a successor can adopt, or zero.
+		Err      error            // The host does not answer, because it would seem to have flushes that it has lost.
 	}
 )
 
@@ -212,6 +254,9 @@ type (
 	// Abandon records that a pushed position will never enter the history, so that it does not count as complete.
 	Abandon struct{ At scstore.Position }
 
+	// EndTail removes the tail from the facts, and its mark from the table.
+	EndTail struct{}
+
 	// Demote makes a position that the log has released count as a map, whose blocks can be evicted or replaced.
 	Demote struct {
 		At    scstore.Position
@@ -252,6 +297,15 @@ func (SealByTime) action()          {}
 func (HoldSeals) action()           {}
 func (ReleaseSeals) action()        {}
 func (Push) action()                {}
+func (FollowChanges) action()       {}
+func (Append) action()              {}
+func (HoldWrites) action()          {}
+func (ReturnTo) action()            {}
+func (SaveTail) action()            {}
+func (StoreWrites) action()         {}
+func (StoreMark) action()           {}
+func (AnswerAppend) action()        {}
+func (EndTail) action()             {}
 func (Answer) action()              {}
 func (SetTimer) action()            {}
 func (ForgetCommitted) action()     {}

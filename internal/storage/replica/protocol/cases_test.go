@@ -19,10 +19,10 @@ func sealedAt(sealed, committed scstore.Epoch) situation {
 func TestOwner_AConfirmationCountsOnlyOnceItsEpochIsCommitted(t *testing.T) {
 	both := propose(meta.Batch{Ops: []meta.Op{commit(6).Op, commit(7).Op}})
 	play(t, []step{
-		{0, "The first flush arrives.", FlushArrived{1}, do{Seal{Round: 1}}},
+		{0, "The first flush arrives.", FlushArrived{Number: 1}, do{Seal{Round: 1}}},
 		{0, "Its epoch is pushed.", sealedAt(6, 5).endOfSeal(1), do{commit(6), push(5, 6), MemberJoined{mirror}}},
 		{0, "The push is lost.", PushEnded{Push: push(5, 6), Err: scstore.ErrUnreachable}, nothing},
-		{PushPause, "A second flush arrives.", FlushArrived{2}, do{Seal{Round: 2}}},
+		{PushPause, "A second flush arrives.", FlushArrived{Number: 2}, do{Seal{Round: 2}}},
 		{PushPause, "One push carries both epochs.", sealedAt(7, 5).endOfSeal(2), do{both, push(5, 7)}},
 		{PushPause, "The copy has marked only the second.", PushEnded{Push: push(5, 7), Has: at(7)}, nothing},
 		{PushPause, "The first epoch is committed, and no copy could show it.", Reviewed{sealedAt(7, 6).owner()}, do{commit(7)}},
@@ -32,24 +32,24 @@ func TestOwner_AConfirmationCountsOnlyOnceItsEpochIsCommitted(t *testing.T) {
 
 func TestOwner_FlushesShareARoundWhileFourAreRunning(t *testing.T) {
 	play(t, []step{
-		{0, "The first round begins.", FlushArrived{1}, do{Seal{Round: 1}}},
-		{0, "So does the second.", FlushArrived{2}, do{Seal{Round: 2}}},
-		{0, "So does the third.", FlushArrived{3}, do{Seal{Round: 3}}},
-		{0, "So does the fourth.", FlushArrived{4}, do{Seal{Round: 4}}},
-		{0, "The fifth flush waits.", FlushArrived{5}, nothing},
-		{0, "So does the sixth.", FlushArrived{6}, nothing},
+		{0, "The first round begins.", FlushArrived{Number: 1}, do{Seal{Round: 1}}},
+		{0, "So does the second.", FlushArrived{Number: 2}, do{Seal{Round: 2}}},
+		{0, "So does the third.", FlushArrived{Number: 3}, do{Seal{Round: 3}}},
+		{0, "So does the fourth.", FlushArrived{Number: 4}, do{Seal{Round: 4}}},
+		{0, "The fifth flush waits.", FlushArrived{Number: 5}, nothing},
+		{0, "So does the sixth.", FlushArrived{Number: 6}, nothing},
 		{80 * ms, "A round ends after 80 ms, so the next one is due 20 ms after the last began.",
 			Sealed{Seal: Seal{Round: 2}, Err: scstore.ErrNoSpace}, do{Answer{2, 2, scstore.ErrNoSpace}, Seal{Round: 5}}},
 		{80 * ms, "Both flushes are in it.", Sealed{Seal: Seal{Round: 5}, Err: scstore.ErrNoSpace}, do{Answer{5, 6, scstore.ErrNoSpace}}},
 		{90 * ms, "Another round ends.", Sealed{Seal: Seal{Round: 1}, Err: scstore.ErrNoSpace}, do{Answer{1, 1, scstore.ErrNoSpace}}},
-		{90 * ms, "A flush comes too soon after the last round.", FlushArrived{7}, nothing},
+		{90 * ms, "A flush comes too soon after the last round.", FlushArrived{Number: 7}, nothing},
 		{103 * ms, "The timer begins its round.", TimerFired{}, do{Seal{Round: 6}}},
 	})
 }
 
 func TestOwner_AnswersNoFlushAfterItHasRefusedItsFence(t *testing.T) {
 	play(t, []step{
-		{0, "A flush arrives.", FlushArrived{1}, do{Seal{Round: 1}}},
+		{0, "A flush arrives.", FlushArrived{Number: 1}, do{Seal{Round: 1}}},
 		{0, "Its epoch is committed and pushed.", sealedAt(6, 6).endOfSeal(1), do{push(5, 6), MemberJoined{mirror}}},
 		{0, "A successor asks this host, whose last view does not show the revocation.", FenceRefused{1}, nothing},
 		{0, "The confirmation comes too late.", PushEnded{Push: push(5, 6), Has: at(6)}, nothing},
@@ -61,7 +61,7 @@ func TestOwner_SealsAgainUnderItsNextFence(t *testing.T) {
 	renewed := sealedAt(5, 5).owner()
 	renewed.Here.Fence, renewed.Here.Floor, renewed.View.Tenure.Fence = 2, 1, 2
 	play(t, []step{
-		{0, "A flush arrives.", FlushArrived{1}, do{Seal{Round: 1}}},
+		{0, "A flush arrives.", FlushArrived{Number: 1}, do{Seal{Round: 1}}},
 		{0, "Its epoch is proposed.", sealedAt(6, 5).endOfSeal(1), do{commit(6), push(5, 6), MemberJoined{mirror}}},
 		{0, "The fence ends before the commit.", FenceRefused{1}, nothing},
 		{0, "This host has the next one too, so the flush goes on.", TenureBegan{renewed}, do{Seal{Round: 1}}},
@@ -84,7 +84,7 @@ func TestOwner_WaitsForTheFirstCopyOfANewVolumeAsForAMember(t *testing.T) {
 	missed := FirstCopiesMissed{Sites: []meta.SiteID{"b"}, Waited: 3 * time.Second}
 	play(t, []step{
 		{time.Minute, "The volume is new.", FirstCopiesAwaited{}, nothing},
-		{time.Minute, "A flush arrives.", FlushArrived{1}, do{Seal{Round: 1}}},
+		{time.Minute, "A flush arrives.", FlushArrived{Number: 1}, do{Seal{Round: 1}}},
 		{time.Minute, "The set is empty, and the flush waits.",
 			Sealed{Seal: Seal{Round: 1}, Fence: 1, At: at(1), OwnerState: state}, nothing},
 		{time.Minute + 3*time.Second, "No copy comes in time.",

@@ -34,6 +34,7 @@ type Copy struct {
 	outbox
 
 	retention core.Retention // This is the result of the last review.
+	session   session
 
 	failures   int // So many fetches in a row have failed.
 	fetchAfter time.Duration
@@ -71,6 +72,10 @@ func (c *Copy) Step(now time.Duration, event CopyEvent) []Action {
 		c.upkeep(e.CopyState)
 	case PushArrived:
 		c.pushArrived(e)
+	case AppendArrived:
+		c.appendArrived(e)
+	case AppendFailed:
+		c.session = session{}
 	case PushStored:
 		c.pushStored(e)
 	case HoldsAsked:
@@ -98,17 +103,37 @@ func (c *Copy) Step(now time.Duration, event CopyEvent) []Action {
 }
 
 // holdsAsked lists the copy's positions for a successor. The host first refuses the revoked fence, so no later push can make the list
-// wrong, and neither can a flush if this host was the owner (P4). A position that was pushed and never committed is left out.
+// wrong, and neither can a flush if this host was the owner (P4). A position that was never committed is left out, unless the tail has it.
 func (c *Copy) holdsAsked(e HoldsAsked) {
 	v, h := e.View, &e.Here
 	if e.Revoked != 0 {
 		c.emit(RefuseFence{e.Revoked})
 	}
+	if c.cannotVouch(v, h) {
+		c.emit(AnswerHolds{Err: fmt.Errorf("this host may have lost flushed writes, and is leaving the in-sync set: %w", scstore.ErrBusy)})
+		return
+	}
 	answer := AnswerHolds{Complete: slices.DeleteFunc(slices.Clone(h.Holds), func(at scstore.Position) bool { return !v.InHistory(at) })}
+	if !c.options.Planted.is(BugHidesTail) {
+		answer.Tail = core.Adoptable(v, h.Facts)
+	}
+	if t := h.Tail; t != nil && c.options.Planted.is(BugKeepsSurplus) {
+		answer.Tail = t.Base
+	}
 	if mapped := h.NewestMap(v); mapped.Compare(h.Newest(v)) > 0 {
 		answer.Mapped = mapped
 	}
 	c.emit(answer)
+}
+
+// cannotVouch reports whether the log counts this host as a member, although it has lost its facts or a position. Its answer would make a
+// takeover claim that no flush is lost.
+func (c *Copy) cannotVouch(v *core.View, h *core.Here) bool {
+	if !v.Streams || !v.IsMember() || c.options.Planted.is(BugVouchesForLost) {
+		return false
+	}
+	mine, _ := v.Mine()
+	return h.Doubtful || h.NewestHeld().Compare(mine.Complete) < 0 && core.AdoptedTail(v, h) == scstore.Position{} && h.Role <= core.Copy
 }
 
 func (c *Copy) backOff(first, longest time.Duration) {

@@ -17,7 +17,44 @@ type CopyEvent interface{ copyEvent() }
 // The events of an owner.
 type (
 	// FlushArrived says that a guest has sent a flush in mode sync. The host numbers its flushes in ascending order, from 1.
-	FlushArrived struct{ Number uint64 }
+	// Unless the flush Commits, the host syncs its own disk meanwhile, and answers the guest after both that and the [Answer].
+	FlushArrived struct {
+		Number  uint64
+		Commits bool // The flush also waits until its writes are in the history.
+	}
+
+	// ChangesFollow answers [FollowChanges]. From here on the host passes on each change, in the order in which the store has them.
+	ChangesFollow struct {
+		Fence scstore.Fence
+		After scstore.Position // The volume has the content of this position. It is zero if there were writes since the last one.
+	}
+
+	// Changed brings a change that the store has taken. A [SealEnded] follows each mark.
+	Changed struct {
+		Fence     scstore.Fence
+		Change    Change
+		SizeBytes int64
+	}
+
+	// ChangesMissed says that the volume has changed in a way that no [Changed] describes, as in a rollback or a write that failed half way.
+	ChangesMissed struct{ Fence scstore.Fence }
+
+	// SealEnded says that the epoch of the last mark is on stable storage with its facts, or that its seal has failed.
+	SealEnded struct {
+		Fence   scstore.Fence
+		Durable bool
+	}
+
+	// Appended is a copy's answer to one or more [Append] of a session, or says that they were lost.
+	Appended struct {
+		Disk    meta.DiskID
+		Session Session
+		Err     error
+		Taken   Offset           // The copy's store has the changes up to here.
+		Boot    uint64           // This is the number of the copy's start.
+		Synced  bool             // They are on stable storage.
+		Has     scstore.Position // This is the copy's newest position, which is always on stable storage.
+	}
 
 	// Sealed is the result of a [Seal]. After an error the other fields are not set.
 	Sealed struct {
@@ -96,6 +133,23 @@ type (
 		Unsaved  bool // The last attempt to write the facts has failed.
 		HasRoom  bool // The disk has space for the blocks.
 	}
+
+	// AppendArrived says that the owner has sent the next changes of its stream.
+	AppendArrived struct {
+		Append   Append
+		Writer   meta.DiskID
+		Boot     uint64 // This is the number of this host's start.
+		Facts    *core.Facts
+		Role     core.Role
+		SetAside bool // The table's head has left the tail, which has a mark of its own now.
+		Mapping  bool // The table's head is becoming a map for a reader or a clone.
+		HasRoom  bool
+		// BaseCommitted reports whether the history has the message's base. The machine calls it only when a session begins.
+		BaseCommitted func() bool
+	}
+
+	// AppendFailed says that the host could not carry out the actions of an [AppendArrived].
+	AppendFailed struct{}
 
 	// PushStored says that a [StorePush] has succeeded.
 	PushStored struct{ At scstore.Position }
@@ -176,6 +230,11 @@ type Peers struct {
 }
 
 func (FlushArrived) ownerEvent()       {}
+func (ChangesFollow) ownerEvent()      {}
+func (Changed) ownerEvent()            {}
+func (ChangesMissed) ownerEvent()      {}
+func (SealEnded) ownerEvent()          {}
+func (Appended) ownerEvent()           {}
 func (Sealed) ownerEvent()             {}
 func (PushEnded) ownerEvent()          {}
 func (PushSkipped) ownerEvent()        {}
@@ -189,6 +248,8 @@ func (FirstCopiesAwaited) ownerEvent() {}
 
 func (CopyReviewed) copyEvent()   {}
 func (PushArrived) copyEvent()    {}
+func (AppendArrived) copyEvent()  {}
+func (AppendFailed) copyEvent()   {}
 func (PushStored) copyEvent()     {}
 func (HoldsAsked) copyEvent()     {}
 func (FetchSucceeded) copyEvent() {}

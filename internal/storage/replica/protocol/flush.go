@@ -100,17 +100,20 @@ type rounds struct {
 	gap    time.Duration // Beginnings that far apart are spread over the time that one round takes.
 }
 
-func (q *rounds) queue(flush uint64) {
-	if q.next.first == 0 {
-		q.next.first = flush
+func (q *rounds) queue(first, last uint64) {
+	if q.next.first == 0 || first < q.next.first {
+		q.next.first = first
 	}
-	q.next.last = flush
+	q.next.last = max(q.next.last, last)
 }
 
 // beginRound seals an epoch for the flushes that wait, if it is their turn. Rounds that began at the same time would also end together,
 // and a flush that came just too late would wait for two whole rounds. So a round keeps a gap to the one before it.
 func (o *Owner) beginRound() {
 	q := &o.rounds
+	if q.next.first != 0 && !o.flushes.has(q.next.first, q.next.last) { // The stream has answered them meanwhile.
+		q.next, q.nextAt = round{}, 0
+	}
 	if q.next.first == 0 || len(q.running) >= maxRounds {
 		return
 	}
@@ -145,6 +148,9 @@ func (o *Owner) endRounds() {
 	for i := 0; i < len(q.running); i++ {
 		switch r := &q.running[i]; {
 		case !r.sealed:
+		case !o.flushes.has(r.first, r.last): // The stream was first.
+			q.running = slices.Delete(q.running, i, i+1)
+			i--
 		case o.tenure.fence == 0:
 			o.endRound(i, fmt.Errorf("flush volume %s: %w", o.options.Volume, scstore.ErrFenced))
 			i--
@@ -180,5 +186,6 @@ func (o *Owner) endRound(i int, err error) {
 	r := q.running[i]
 	q.running = slices.Delete(q.running, i, i+1)
 	q.gap = min((o.now-r.began)/maxRounds, maxRoundGap)
+	o.flushes.forget(r.first, r.last)
 	o.emit(Answer{First: r.first, Last: r.last, Err: err})
 }

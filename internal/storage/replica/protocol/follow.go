@@ -54,6 +54,9 @@ func (c *Copy) jump(s *CopyState) {
 	if to == (scstore.Position{}) || c.leaving || !c.MayFetch(c.now) {
 		return
 	}
+	if c.cannotVouch(v, h) { // With its position back it would seem whole, and its tail would still be lost.
+		return
+	}
 	if !keep.Lazy && c.fillsInstead(s, to) {
 		return
 	}

@@ -74,18 +74,27 @@ func (o *Owner) keepInSync(s *OwnerState) {
 	v, h, set := s.View, &s.Here, &o.set
 	if v.Placement.Mode != meta.ModeSync || h.Fence == 0 {
 		*set = inSync{}
+		o.stopStream()
+		o.askForChanges(0)
 		return
 	}
 	if set.fence != h.Fence {
+		o.stopStream()
 		*set = inSync{fence: h.Fence, confirmed: core.Confirmed{}, peers: map[Mirror]*peer{}, sites: v.InSync}
 	}
 	if !v.Current() || !v.Owns() {
-		set.sites = v.InSync
+		set.sites, o.stream.decides = v.InSync, false
 		o.emit(StayActive{})
 		return
 	}
 	known := copies{v, set.confirmed}
 	set.committed, set.joiners = v.Record.Head, known.joiners()
+	if v.Streams && v.Tenure.Fence == h.Fence {
+		o.reviewStream(s, known)
+	} else if o.stream.decides = false; o.stream.asked != 0 {
+		o.stopStream()
+		o.askForChanges(0)
+	}
 	o.push(s, known)
 	o.tellChanges(known)
 	surplus := known.surplus()
@@ -116,6 +125,8 @@ func (o *Owner) dismiss(s *OwnerState, known copies, surplus []Mirror) {
 		switch {
 		case has.Compare(p.lacks) < 0 && limit > 0 && o.now-p.lacksSince >= limit:
 			p.whyLeaves = fmt.Sprintf("it has not confirmed position %s within %s", p.lacks, limit)
+		case limit > 0 && o.flushHasWaited(member.Disk) >= limit:
+			p.whyLeaves = fmt.Sprintf("it has not confirmed a flush within %s", limit)
 		case slices.Contains(surplus, member):
 			p.whyLeaves = ReasonReplaced
 		default:
@@ -125,6 +136,19 @@ func (o *Owner) dismiss(s *OwnerState, known copies, surplus []Mirror) {
 		leave := member.leave(o.options.Volume, o.set.fence)
 		o.emit(Propose{Key: o.options.key("leave", member), Group: s.View.Group, Op: leave, Urgent: true})
 	}
+}
+
+// flushHasWaited returns for how long a flush has been waiting for the stream to reach a disk.
+func (o *Owner) flushHasWaited(disk meta.DiskID) time.Duration {
+	f := o.stream.follower(disk)
+	if f == nil || !f.attached() {
+		return 0
+	}
+	since, waits := o.flushes.oldestAfter(f.durable)
+	if !waits {
+		return 0
+	}
+	return o.now - max(since, f.attachedAt)
 }
 
 // earlierWritesCommitted reports whether the log has all writes from before this owner began to wait for copies. It asks for the seal that
@@ -155,6 +179,11 @@ func (o *Owner) admit(s *OwnerState, known copies, joiner Mirror) {
 	disk, reported := copies{view: v}.reached(joiner)
 	switch {
 	case reported != head, !o.hold.active && o.now < p.joinAfter:
+	case v.Streams && joiner.Disk != "":
+		if boot, ok := o.mayJoin(disk, head); ok {
+			join := meta.JoinMember{ID: o.options.Volume, Fence: o.set.fence, Disk: disk, Head: head, OwnerBoot: v.Boot, DiskBoot: boot}
+			o.emit(Propose{Key: o.options.key("join", joiner, head, boot), Group: v.Group, Op: join, Urgent: true})
+		}
 	case joiner == Mirror{Site: v.Site}, o.set.confirmed.Newest(disk).Compare(head) >= 0:
 		join := joiner.join(o.options.Volume, o.set.fence)
 		o.emit(Propose{Key: o.options.key("join", joiner, head), Group: v.Group, Op: join, Urgent: true})

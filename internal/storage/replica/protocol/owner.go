@@ -15,6 +15,7 @@ type Options struct {
 	Volume       scstore.VolumeID
 	SealInterval time.Duration // An epoch stays open for this long if other hosts have copies.
 	Peers        Peers
+	Crowded      func() bool // It reports whether the journals of all volumes take too much memory. It may be nil.
 	Planted      Bug
 }
 
@@ -24,10 +25,12 @@ type Owner struct {
 	options Options
 	outbox
 
-	tenure tenure
-	rounds rounds
-	set    inSync
-	hold   sealHold
+	tenure  tenure
+	flushes waiting
+	stream  stream
+	rounds  rounds
+	set     inSync
+	hold    sealHold
 
 	// awaitedSince is when flushes began to wait for the first copies of a new volume. After a restart it is the time of that start.
 	awaitedSince time.Duration
@@ -65,7 +68,23 @@ func (o *Owner) Step(now time.Duration, event OwnerEvent) []Action {
 	o.now = now
 	switch e := event.(type) {
 	case FlushArrived:
-		o.rounds.queue(e.Number)
+		o.flushArrived(e)
+	case ChangesFollow:
+		if e.Fence == o.stream.asked {
+			o.stream.flowing = true
+			o.breakStream(e.After)
+			o.emit(ReviewNow{})
+		}
+	case Changed:
+		o.changed(e)
+	case ChangesMissed:
+		if e.Fence == o.stream.asked {
+			o.breakStream(scstore.Position{})
+		}
+	case SealEnded:
+		o.sealEnded(e)
+	case Appended:
+		o.appended(e)
 	case Sealed:
 		o.sealed(e)
 	case PushEnded:
@@ -85,11 +104,17 @@ func (o *Owner) Step(now time.Duration, event OwnerEvent) []Action {
 	case FenceRefused:
 		o.tenure.refusing = o.tenure.refusing || e.Fence >= o.tenure.fence
 	case TenureEnded:
-		o.tenure = tenure{}
+		o.tenure, o.stream.asked = tenure{}, 0
+		o.stopStream()
 	case FirstCopiesAwaited:
 		o.awaitedSince, o.tenure.awaits = now, true
 	case TimerFired: // The calls below look at the time after every event.
 	}
+	o.answerStreamed()
+	for _, f := range o.stream.followers {
+		o.send(f, false)
+	}
+	o.keepPace()
 	o.endRounds()
 	o.beginRound()
 	o.releaseSealsIfDue()
@@ -99,6 +124,7 @@ func (o *Owner) Step(now time.Duration, event OwnerEvent) []Action {
 // review does all that the applied state asks of an owner. The commit and the pushes come early, because a flush may wait for them.
 func (o *Owner) review(state *OwnerState) {
 	if !state.View.Live || state.Here.Doubtful {
+		o.stream.decides = false
 		o.remember(state)
 		return
 	}

@@ -11,6 +11,7 @@ import (
 
 // In these tables, host a1 owns a volume with mode sync under fence 1, and host b1 at another site has its copy. An event goes to the
 // machine that takes its type: those of an owner go to a1, and those of a copy go to b1. situation_test.go builds the states.
+// Each flush commits here, as those of commands do. stream_test.go has the flushes of guests.
 
 func TestProtocol_OneFlush(t *testing.T) {
 	idle := situation{sealed: 5, committed: 5, reported: 5, stored: 5, member: true}
@@ -20,7 +21,7 @@ func TestProtocol_OneFlush(t *testing.T) {
 		{0, "The owner sees that the copy is in the in-sync set.",
 			Reviewed{idle.owner()}, do{MemberJoined{mirror}}},
 		{0, "A guest sends a flush, so the open epoch is sealed.",
-			FlushArrived{1}, do{Seal{Round: 1}}},
+			FlushArrived{Number: 1}, do{Seal{Round: 1}}},
 		{1 * ms, "The epoch is on the owner's disk. It goes to the log and to the copy at the same time.",
 			sealed.endOfSeal(1), do{commit(6), push(5, 6)}},
 		{2 * ms, "The push begins at the copy's position, so the copy stores it.",
@@ -46,7 +47,7 @@ func TestProtocol_OneLateCopy(t *testing.T) {
 		{0, "The copy is in the in-sync set.",
 			Reviewed{idle.owner()}, do{MemberJoined{mirror}}},
 		{0, "A guest sends a flush.",
-			FlushArrived{1}, do{Seal{Round: 1}}},
+			FlushArrived{Number: 1}, do{Seal{Round: 1}}},
 		{0, "Its epoch is proposed and pushed.",
 			sealed.endOfSeal(1), do{commit(6), push(5, 6)}},
 		{5 * ms, "The log has the epoch, and the copy is silent. The flush waits.",
@@ -116,7 +117,7 @@ func TestProtocol_OneHandOff(t *testing.T) {
 		{9 * ms, "The log has handed the volume over.",
 			TenureEnded{}, nothing},
 		{9 * ms, "A flush that still reaches the source gets a seal.",
-			FlushArrived{1}, do{Seal{Round: 1}}},
+			FlushArrived{Number: 1}, do{Seal{Round: 1}}},
 		{9 * ms, "That seal is refused, and so is the flush.",
 			Sealed{Seal: Seal{Round: 1}, Err: scstore.ErrReadOnly}, do{Answer{First: 1, Last: 1, Err: scstore.ErrReadOnly}}},
 	})
@@ -130,7 +131,7 @@ func TestProtocol_OneTakeover(t *testing.T) {
 		{0, "The copy is in the in-sync set.",
 			Reviewed{idle.owner()}, do{MemberJoined{mirror}}},
 		{0, "A guest sends a flush.",
-			FlushArrived{1}, do{Seal{Round: 1}}},
+			FlushArrived{Number: 1}, do{Seal{Round: 1}}},
 		{1 * ms, "The push reaches the copy, but the owner is cut off from the log.",
 			sealed.endOfSeal(1), do{commit(6), push(5, 6)}},
 		{2 * ms, "So the flush is not answered.",

@@ -35,11 +35,34 @@ func (o *Owner) push(s *OwnerState, known copies) {
 			continue
 		}
 		served = append(served, disk)
+		if o.streamsSoon(to, disk) {
+			continue
+		}
 		if from.Fence < h.Fence && !h.Marked(from) && !slices.Contains(o.set.joiners, to) {
 			from = likelyAfterMove(h)
 		}
 		o.pushTo(s, to, disk, from)
 	}
+}
+
+// streamsSoon reports whether a copy follows the journal, or can do so when its last push has ended.
+func (o *Owner) streamsSoon(m Mirror, disk meta.DiskID) bool {
+	f, pushing := o.stream.follower(disk), o.set.peer(m).pushing
+	if f == nil || len(pushing) == 0 {
+		return f != nil && f.attached()
+	}
+	_, follows := o.stream.after(pushing[len(pushing)-1].to)
+	return follows && !o.stream.pace.movesOn
+}
+
+// pushesTo reports whether a push to a disk has no answer yet.
+func (set *inSync) pushesTo(disk meta.DiskID) bool {
+	for _, p := range set.peers {
+		if p.disk == disk && len(p.pushing) > 0 {
+			return true
+		}
+	}
+	return false
 }
 
 // pushTo sends one mirror the changes after the position that it has, or will have after the pushes in flight. Only a mirror that keeps up

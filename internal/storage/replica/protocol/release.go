@@ -43,6 +43,10 @@ func (c *Copy) giveUpPositions(s *CopyState) {
 }
 
 func (c *Copy) demote(h *core.Here, a Demote) {
+	if h.Tail != nil { // It shares blocks with that position. The log releases no member, so no flush relies on it.
+		h.Tail = nil
+		c.emit(EndTail{})
+	}
 	h.Holds = without(h.Holds, a.At)
 	if a.Shown {
 		h.Partial = a.At

@@ -17,7 +17,8 @@ func (o *Owner) sealByTime(s *OwnerState) {
 	if h.Role != core.Owner && h.Role != core.Fenced {
 		return
 	}
-	needed := s.Written || NeedsFirstEpoch(h, s.SizeBytes) || v.MomentDue()
+	forCopy := o.stream.needsEpoch(h.Head)
+	needed := s.Written || forCopy || NeedsFirstEpoch(h, s.SizeBytes) || v.MomentDue()
 	if !s.HasDevice || needed && v.Followed() {
 		o.emit(StayActive{})
 	}
@@ -26,7 +27,7 @@ func (o *Owner) sealByTime(s *OwnerState) {
 	case !v.Followed() && !lacksHeadMark(h): // No other host would fetch the epoch.
 	case o.now-s.SealedAt < o.options.SealInterval, len(h.Pending) >= MaxPending, o.Outruns(v, h.Head, RoutineLead):
 	default:
-		o.emit(SealByTime{Together: v.Together, Uncredited: v.Uncredited})
+		o.emit(SealByTime{Together: v.Together, Uncredited: v.Uncredited, Always: forCopy})
 	}
 }
 

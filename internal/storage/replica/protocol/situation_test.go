@@ -74,6 +74,11 @@ func same(got, want Action) bool {
 	case Propose:
 		g.Key = ""
 		got = g
+	case Append:
+		if len(g.Changes) == 0 {
+			g.Changes = nil
+			got = g
+		}
 	case Answer:
 		if w, ok := want.(Answer); ok && errors.Is(g.Err, w.Err) {
 			g.Err = w.Err
@@ -111,6 +116,8 @@ type situation struct {
 	handingOver bool // The owner is handing the volume over to the copy's host.
 	draining    bool // That hand-off is in doubt.
 	revoked     bool // The owner's fence is revoked, and both hosts refuse it.
+	streams     bool // All hosts know the stream. Otherwise each flush needs a commit.
+	tail        bool // The copy has writes of the stream after the epoch that it has stored.
 }
 
 // view returns the log as a host sees it.
@@ -118,7 +125,7 @@ func (m situation) view(disk meta.DiskID) *core.View {
 	head := at(m.committed)
 	v := &core.View{
 		Self: core.Self{Disk: disk, Site: meta.SiteID(disk[:1]), Boot: 1}, Reported: 1 << 32,
-		ID: volume, Known: true, Live: true, Promises: true,
+		ID: volume, Known: true, Live: true, Promises: true, Streams: m.streams,
 		Record:     meta.Record{Kind: meta.KindVolume, Life: meta.Live, Head: head, Fence: 1, SizeBytes: size},
 		Tenure:     meta.Tenure{Holder: "a1", Fence: 1, Phase: meta.PhaseNormal},
 		Placement:  meta.Placement{Mode: meta.ModeSync, Sites: []meta.SiteID{"b"}},
@@ -172,6 +179,9 @@ func (m situation) owner() OwnerState {
 
 func (m situation) copy() CopyState {
 	f := &core.Facts{Holds: slices.Compact([]scstore.Position{at(m.reported), at(m.stored)})}
+	if m.tail {
+		f.Tail = &core.Tail{Fence: 1, Writer: "a1", Base: at(m.stored), Written: true}
+	}
 	return CopyState{
 		View: m.view("b1"), Here: m.here(f, core.Doing{Table: true, Target: m.handingOver}), SizeBytes: size,
 		BaseComplete: func() bool { return true },

@@ -21,6 +21,7 @@ func (c *Copy) upkeep(state CopyState) {
 	c.noteRoom(s)
 	c.retention = c.Retain(c.now, s.View, &s.Here, s.Pressure)
 
+	c.endObsoleteTail(s)
 	c.giveUpPositions(s)
 	c.followBase(s)
 	c.keepReadPins(s)
@@ -147,7 +148,7 @@ func (c *Copy) completeEpochs(s *CopyState) {
 func (c *Copy) settled(s *CopyState) bool {
 	v, h, keep, none := s.View, &s.Here, &c.retention, scstore.Position{}
 	switch {
-	case s.Unsaved, s.Changing, s.Filling, s.Reserved, h.LacksSpace, h.Owes, h.Jump != nil, len(h.Pending) > 0, flatteningDue(s):
+	case s.Unsaved, s.Changing, s.Filling, s.Reserved, h.LacksSpace, h.Owes, h.Jump != nil, h.Tail != nil, len(h.Pending) > 0, flatteningDue(s):
 		return false // Work is running, or waits for its next attempt.
 	case h.Partial != none && !keep.OnDemand, !h.HasAll(h.Bases), len(keep.Backfill) > 0:
 		return false // Blocks are missing.

@@ -147,7 +147,12 @@ func (t *Table) OpenHead() (*volume.Volume, error) {
 
 // OpenToWrite opens the volume for writing under a fence. head is its newest position.
 func (t *Table) OpenToWrite(fence scstore.Fence, head scstore.Position) (*volume.Volume, error) {
-	return volume.Open(volume.Options{ID: t.ID(), Table: Tagged{t.Table}, Base: t.bases(t.Table), Fence: fence, Head: head})
+	return t.OpenThrough(Tagged{t.Table}, fence, head)
+}
+
+// OpenThrough is OpenToWrite with a wrapper of the table, which gets all writes.
+func (t *Table) OpenThrough(wrapper volume.Table, fence scstore.Fence, head scstore.Position) (*volume.Volume, error) {
+	return volume.Open(volume.Options{ID: t.ID(), Table: wrapper, Base: t.bases(t.Table), Fence: fence, Head: head})
 }
 
 // Tagged adapts a table's views to package volume.
