@@ -627,6 +627,29 @@ func TestSites_HostIsRemoved(t *testing.T) {
 }
 
 //test:slow
+func TestSites_HostWithTheLastCopyOfALostOwnerIsNotRemoved(t *testing.T) {
+	t.Parallel()
+	a, b, c := three(t)
+	ctx := t.Context()
+	if _, err := a.CreateVolume(ctx, api.CreateVolume{Name: "v", SizeBytes: 1 << 20}); err != nil {
+		t.Fatal(err)
+	}
+	write(t, a.dial(t, "v"), fill(1, 10000), 100)
+	if _, err := a.SetPlacement(ctx, "v", api.Placement{Sites: []string{"fra"}, Mode: "sync"}); err != nil {
+		t.Fatal(err)
+	}
+	testkit.Eventually(t, "b has a copy, and may go while the owner answers", func() bool {
+		plan, err := c.RemoveHost(ctx, "b", api.RemoveOptions{DryRun: true})
+		return err == nil && len(plan.Only) == 0 && copyAt(b.mustGet(t, "v"), "b").Current
+	})
+	a.stop()
+	testkit.Eventually(t, "b is needed", func() bool {
+		plan, err := c.RemoveHost(ctx, "b", api.RemoveOptions{DryRun: true})
+		return err == nil && slices.Equal(plan.Only, []string{"v"}) && plan.Refusal() != nil
+	})
+}
+
+//test:slow
 func TestSites_OwnerWithoutAMajorityServesItsVolumes(t *testing.T) {
 	t.Parallel()
 	a, b, c := three(t)

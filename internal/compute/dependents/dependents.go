@@ -74,6 +74,34 @@ func (f *Finder) Current(ctx context.Context, host meta.HostID) ([]Dependent, er
 	return f.with(ctx, host, work), nil
 }
 
+// Rescues returns the volumes whose owner does not answer, and whose promote would lose more without a host. A drain waits for such owners,
+// but a removal does not.
+func (f *Finder) Rescues(host meta.HostID) (list []Dependent) {
+	silent := f.Silent()
+	for _, g := range cluster.VolumeGroupIDs() {
+		_ = f.Log.View(g, func(s *meta.State) { // the log only fails when the host ends
+			for _, r := range s.Records() {
+				tenure, _ := s.Holder(r.ID)
+				lost := tenure.Holder != host && silent[tenure.Holder] || tenure.Phase == meta.PhaseRevoked
+				if lost && r.Kind == meta.KindVolume && !r.InTrash && hasBestCopy(s.Replicas(r.ID), host, silent) {
+					list = append(list, Dependent{Dependent: api.Dependent{Kind: api.DependsCopy}, Volume: r.ID, Group: g})
+				}
+			}
+		})
+	}
+	return list
+}
+
+// hasBestCopy reports whether a host has a copy with writes that no other host has that answers. Each member of the in-sync set has every
+// flush, and no other copy is known to.
+func hasBestCopy(copies []meta.Replica, host meta.HostID, silent map[meta.HostID]bool) bool {
+	i := slices.IndexFunc(copies, func(c meta.Replica) bool { return c.Disk == host && c.Complete != scstore.Position{} })
+	return i >= 0 && !slices.ContainsFunc(copies, func(c meta.Replica) bool {
+		asGood := c.Synced || !copies[i].Synced && c.Complete.Compare(copies[i].Complete) >= 0
+		return c.Disk != host && !silent[c.Disk] && asGood
+	})
+}
+
 // work returns the work in flight at a host. It must be read before the records: work that ends in between has left a
 // record. A host that does not answer has lost its work, and one of an earlier release cannot tell.
 func (f *Finder) work(ctx context.Context, host meta.HostID) []api.Dependent {

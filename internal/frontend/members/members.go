@@ -120,7 +120,8 @@ func (m *Members) RemoveHost(ctx context.Context, name string, o api.RemoveOptio
 	if err != nil {
 		return api.HostRemoval{}, fmt.Errorf("remove host %q: %w", name, err)
 	}
-	out := api.HostRemoval{Host: r.Host, DryRun: o.DryRun, Records: r.Records, Dependents: dependents.Plain(list), Only: m.Finder.Data(list)}
+	out := api.HostRemoval{Host: r.Host, DryRun: o.DryRun, Records: r.Records, Dependents: dependents.Plain(list)}
+	out.Only = m.Finder.Data(append(list, m.Finder.Rescues(r.Disk)...))
 	if o.DryRun {
 		return out, nil
 	}
