@@ -74,7 +74,7 @@ func export(ctx context.Context, e *cli.Env, kind api.Kind, name, file string, f
 	out := exported{Name: name, Kind: kind, File: file}
 	err := e.WithClient(func(c *api.Client) error {
 		// Get the volume first, so that a wrong name creates no file.
-		if _, err := c.Get(ctx, kind, name); err != nil {
+		if err := checkSource(ctx, e, c, kind, name); err != nil {
 			return err
 		}
 		tmp, err := os.CreateTemp(filepath.Dir(file), ".scstore-*.partial")
@@ -95,6 +95,15 @@ func export(ctx context.Context, e *cli.Env, kind api.Kind, name, file string, f
 	}
 	e.Message("%s %q is in %s: %s, %s of data", kind, name, file, show.Size(out.SizeBytes), show.Size(out.DataBytes))
 	return e.Print(out, nil)
+}
+
+// checkSource returns an error if there is nothing of that name. It warns if the export may come from a copy that is behind the owner.
+func checkSource(ctx context.Context, e *cli.Env, c *api.Client, kind api.Kind, name string) error {
+	v, err := c.Get(ctx, kind, name)
+	if w := v.Where; err == nil && v.Kind == api.KindVolume && w != nil && w.Here != "owner" && w.Unknown != "" {
+		e.Message("warning: the export may lack the last writes, also flushed ones: %s", w.Unknown)
+	}
+	return err
 }
 
 // fetchExport writes the content to a new file, or the changes to an older one.
@@ -176,6 +185,9 @@ func exportStdout(ctx context.Context, e *cli.Env, kind api.Kind, name string) e
 		return scstore.Hint(fmt.Errorf("export to standard output with --json: %w", cli.ErrUsage), "export to a file, or leave out --json")
 	}
 	return e.WithClient(func(c *api.Client) error {
+		if err := checkSource(ctx, e, c, kind, name); err != nil {
+			return err
+		}
 		w := bufio.NewWriterSize(e.Stdout, copyBytes)
 		var p *show.Progress
 		at, size := int64(0), int64(0)
