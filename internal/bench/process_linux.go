@@ -71,11 +71,14 @@ func startProcess(ctx context.Context, argv []string, ready func(context.Context
 }
 
 // spawn starts argv.
-func spawn(argv []string) (*process, error) {
+func spawn(argv []string) (*process, error) { return spawnBy(argv, (*exec.Cmd).Start) }
+
+// spawnBy is spawn with a function that starts the command.
+func spawnBy(argv []string, start func(*exec.Cmd) error) (*process, error) {
 	p := &process{cmd: exec.Command(argv[0], argv[1:]...), exited: make(chan struct{})}
 	p.cmd.Stderr = &p.said
 	p.cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: unix.SIGKILL}
-	if err := p.cmd.Start(); err != nil {
+	if err := start(p.cmd); err != nil {
 		return nil, fmt.Errorf("start %s: %w", argv[0], err)
 	}
 	go func() {

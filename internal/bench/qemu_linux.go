@@ -44,6 +44,9 @@ type blockdev struct {
 	File     *blockdev  `json:"file,omitempty"`
 	Export   string     `json:"export,omitempty"`
 	Server   unixServer `json:"server,omitzero"`
+
+	Children      []*blockdev `json:"children,omitempty"`
+	VoteThreshold int         `json:"vote-threshold,omitempty"`
 }
 
 type unixServer struct {

@@ -78,7 +78,7 @@ type Sample struct {
 // measured with one tool. Goals apply to our load and to QEMU's client. Ratios with fio are only for comparison,
 // because fio needs more CPU time itself, which moves them towards 1.
 type Figure struct {
-	ID      string  `json:"id"`   // P1 to P4, "flush", "small", "qemu", or "kept" beside another build
+	ID      string  `json:"id"`   // P1 to P4, "flush", "small", "qemu", "sync", or "kept" beside another build
 	Goal    string  `json:"goal"` // in words
 	Metric  string  `json:"metric"`
 	Tool    string  `json:"tool"`
@@ -169,6 +169,10 @@ func (r *Report) figures() {
 		f.ID, f.Tool = "qemu", ToolQEMU
 		r.figure(f)
 	}
+	for _, f := range mirrorGoals() {
+		f.ID, f.Tool, f.Against = "sync", ToolQEMU, QuorumName
+		r.figure(f)
+	}
 	for _, f := range []Figure{
 		{ID: "P1", Goal: "random writes", Metric: "randwrite-4k-qd32", Must: 1.5},
 		{ID: "P2", Goal: "random writes with flushes", Metric: "randwrite-4k-qd32-flush32", Must: 2},
@@ -185,8 +189,8 @@ func (r *Report) figures() {
 			r.figure(f)
 		}
 	}
-	for _, metric := range MetricNames() {
-		r.figure(Figure{ID: "kept", Goal: "as fast as the other build", Metric: metric, Tool: ToolLoad, Against: OtherName, Must: 0.95})
+	for _, m := range metrics() {
+		r.figure(Figure{ID: "kept", Goal: "as fast as the other build", Metric: m.name, Tool: ToolLoad, Against: OtherName, Must: 0.95})
 	}
 }
 
@@ -271,7 +275,7 @@ func (r Report) WriteText(w io.Writer) error {
 		}
 		last = row.Metric
 		p99 := fmt.Sprintf("%.0f", row.P99)
-		if row.Tool == ToolQEMU {
+		if row.P99 == 0 {
 			p99 = "-"
 		}
 		line("%s\t%s\t%s\t%.0f\t%.0f\t%.0f\t%s\t%s\t%s",
@@ -303,6 +307,7 @@ func (m Machine) writeText(w io.Writer) {
 func (r Report) sorted() []Row {
 	rows := slices.Clone(r.Rows)
 	names := MetricNames()
+	names = slices.Insert(names, slices.Index(names, metricSyncCopy)+1, metricSyncLastFlush)
 	slices.SortStableFunc(rows, func(a, b Row) int {
 		if d := slices.Index(names, a.Metric) - slices.Index(names, b.Metric); d != 0 {
 			return d

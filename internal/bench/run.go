@@ -177,6 +177,9 @@ func MetricNames() []string {
 	for _, m := range metrics() {
 		names = append(names, m.name)
 	}
+	for _, m := range mirrorMetrics() {
+		names = append(names, m.name)
+	}
 	return names
 }
 
@@ -287,15 +290,27 @@ func (r *run) measure(ctx context.Context) (err error) {
 		return fmt.Errorf("make a folder for the sockets: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(runDir)) }()
+	if r.dir, err = filepath.Abs(dir); err != nil {
+		return err
+	}
+	mirrored := r.chosenMirrorMetrics()
+	r.runDir, r.total = runDir, len(mirrored)*r.o.Rounds
+	if len(r.metrics) > 0 {
+		if err := r.measureHosts(ctx); err != nil {
+			return err
+		}
+	}
+	return r.measureMirrors(ctx, mirrored)
+}
+
+// measureHosts measures the metrics of single servers.
+func (r *run) measureHosts(ctx context.Context) (err error) {
 	defer func() {
 		for _, t := range r.targets {
 			err = errors.Join(err, t.stop())
 		}
 	}()
-	if dir, err = filepath.Abs(dir); err != nil {
-		return err
-	}
-	r.dir, r.runDir = dir, runDir
+	dir, runDir := r.dir, r.runDir
 	if err := r.startAll(ctx, dir, runDir); err != nil {
 		return err
 	}

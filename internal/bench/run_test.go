@@ -77,7 +77,11 @@ func TestRun_MeasuresPeers(t *testing.T) {
 	}
 	var text bytes.Buffer
 	check(t, report.WriteText(&text))
-	for _, want := range append(KnownPeers(), MetricNames()...) {
+	names := KnownPeers()
+	for _, m := range metrics() {
+		names = append(names, m.name)
+	}
+	for _, want := range names {
 		if !strings.Contains(text.String(), want) {
 			t.Errorf("the text does not name %s", want)
 		}

@@ -23,18 +23,16 @@ import (
 // comparison.
 const bareLoopName = "bench-bare-loop"
 
-// NewBench returns the command "scstore bench".
-func NewBench(e *cli.Env) *cobra.Command {
-	o, aged := bench.Options{QEMU: true}, agedFlags{}
-	kill, workingSet := false, ""
-	cmd := &cobra.Command{
-		Use:   "bench [--dir DIR] [--quick] [--aged]",
-		Short: "benchmark scstore against other NBD servers on this machine",
-		Long: `Compare scstore with qemu-nbd, nbdkit and qemu-storage-daemon. Each server runs the same
+func benchHelp() string {
+	return `Compare scstore with qemu-nbd, nbdkit and qemu-storage-daemon. Each server runs the same
 workloads on the same file system, one at a time. If qemu-img is installed, the workloads
 also run through QEMU's own client, which is what a guest gets, and on a local qcow2 file,
 a local raw file and a server that stores nothing. Everything written to DIR is removed at
 the end.
+
+The metrics that begin with sync- start small clusters, and measure a volume with a
+synchronous copy beside QEMU's quorum driver on two nbdkit servers. Those with a distant
+site need root.
 
 With --aged, measure them on a disk that is full, overwritten and shared, and compare
 each figure with its goal. The disk is an ext4 file system in a loop-mounted file in DIR,
@@ -42,8 +40,18 @@ which needs root. Here --metric takes these names:
   ` + strings.Join(bench.AgedMetricNames(), "\n  ") + `
 
 With --kill, kill a host (SIGKILL) under load repeatedly instead, and check that no
-acknowledged write is lost.`,
-		Args: cli.NoArgs,
+acknowledged write is lost.`
+}
+
+// NewBench returns the command "scstore bench".
+func NewBench(e *cli.Env) *cobra.Command {
+	o, aged := bench.Options{QEMU: true}, agedFlags{}
+	kill, workingSet := false, ""
+	cmd := &cobra.Command{
+		Use:   "bench [--dir DIR] [--quick] [--aged]",
+		Short: "benchmark scstore against other NBD servers on this machine",
+		Long:  benchHelp(),
+		Args:  cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := aged.check(kill); err != nil {
 				return err
