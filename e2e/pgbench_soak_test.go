@@ -37,8 +37,8 @@ INSERT INTO pgbench_history VALUES (:tid, :bid, :aid, :delta, CURRENT_TIMESTAMP,
 END;
 `
 
-// postgresOnVolume is a PostgreSQL of this machine. Its files are in an ext4 on a volume, which nbdfuse and a loop device attach. An emulated
-// guest would be too slow to show what a flush costs.
+// postgresOnVolume is a PostgreSQL of this machine. Its files are in an ext4 on a volume, which nbdfuse and a loop device attach. An
+// emulated guest would be too slow to show what a flush costs.
 type postgresOnVolume struct {
 	t       *testing.T
 	dir     string // It has the socket, the logs and the mount points.
@@ -48,7 +48,7 @@ type postgresOnVolume struct {
 
 // newPostgres makes a database for pgbench on an empty volume, and starts it.
 func newPostgres(t *testing.T, url string) *postgresOnVolume {
-	dir, err := os.MkdirTemp("", "scstore-pgbench") // The user postgres may not enter the test's own folder.
+	dir, err := os.MkdirTemp("", "scstore-pgbench") //nolint:usetesting // The user postgres may not enter the test's own folder.
 	check(t, err)
 	p := &postgresOnVolume{t: t, dir: dir}
 	t.Cleanup(func() {
@@ -212,7 +212,8 @@ func (p *postgresOnVolume) logged(name string) (count [pgbenchClients]int) {
 
 func (p *postgresOnVolume) wantBalanced() {
 	p.t.Helper()
-	const sums = `select count(distinct s) from (select sum(delta) s from pgbench_history union all select sum(abalance) from pgbench_accounts
+	const sums = `select count(distinct s) from (select sum(delta) s from pgbench_history
+		union all select sum(abalance) from pgbench_accounts
 		union all select sum(tbalance) from pgbench_tellers union all select sum(bbalance) from pgbench_branches) sums`
 	if got := p.run("psql", "-tA", "-c", sums); got != "1" {
 		p.t.Fatalf("the four tables have %s different sums, so a transaction is there in part", got)

@@ -22,7 +22,8 @@ func TestSync_HasItsRowsInTheBenchmark(t *testing.T) {
 	})
 	check(t, err)
 	for _, metric := range metrics {
-		if !slices.ContainsFunc(report.Rows, func(r bench.Row) bool { return r.Metric == metric && r.Target == bench.StoreName && r.Median != 0 }) {
+		measured := func(r bench.Row) bool { return r.Metric == metric && r.Target == bench.StoreName && r.Median != 0 }
+		if !slices.ContainsFunc(report.Rows, measured) {
 			t.Errorf("%s was not measured: %q", metric, report.Notes)
 		}
 	}

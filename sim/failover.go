@@ -175,7 +175,8 @@ func (h *host) tickStandby() {
 	if over && l.Last.N > 0 && !slices.ContainsFunc(h.promotions, func(p *promotion) bool { return p.id == h.w.guarded }) && h.mayTake(need.Owner, l) {
 		h.w.say("%s takes %x over, fence %d", h.disk, h.w.guarded[0], l.Fence)
 		h.promotions = append(h.promotions, &promotion{
-			id: h.w.guarded, revoke: l.Fence, begun: h.w.now, answered: map[meta.DiskID]protocol.AnswerHolds{}, lapse: &l, owner: need.Owner,
+			id: h.w.guarded, revoke: l.Fence, begun: h.w.now, answered: map[meta.DiskID]protocol.AnswerHolds{},
+			lapse: &l, owner: need.Owner,
 			takeOver: core.TakeOver(h.state, h.w.guarded, l.Fence, l.Last.N),
 		})
 	}

@@ -10,8 +10,8 @@ import (
 	"scstore/internal/storage/replica/protocol"
 )
 
-// This file carries the stream of a sync placement from the owner's machine to those of the copies. Unlike a real lane, it also reorders and
-// repeats messages.
+// This file carries the stream of a sync placement from the owner's machine to those of the copies. Unlike a real lane, it also reorders
+// and repeats messages.
 
 // ballast gives the changes sizes, so that journals fill up. A change has its write's number in place of a count of blocks.
 var ballast = make([]byte, 4<<20)

@@ -10,6 +10,8 @@ import (
 const LevelStreams = subject.LevelStreams
 
 // These are the operations of package volumes that LevelStreams adds.
+//
+//nolint:revive // They are documented there.
 type (
 	JoinMember = volumes.JoinMember
 	Adopt      = volumes.Adopt

@@ -10,7 +10,8 @@ import (
 // joinOf returns the entry with which the owner of volume 1 would admit a disk now.
 func joinOf(s *meta.State, d meta.DiskID) meta.JoinMember {
 	r := record(s, 1)
-	return meta.JoinMember{ID: r.ID, Fence: r.Fence, Disk: d, Head: r.Head, OwnerBoot: s.Reported(r.Holder) >> 32, DiskBoot: s.Reported(d) >> 32}
+	ownerBoot, diskBoot := s.Reported(r.Holder)>>32, s.Reported(d)>>32
+	return meta.JoinMember{ID: r.ID, Fence: r.Fence, Disk: d, Head: r.Head, OwnerBoot: ownerBoot, DiskBoot: diskBoot}
 }
 
 // adoptionOf returns the entry by which a disk continues volume 1, which is revoked, from the head and its own tail.

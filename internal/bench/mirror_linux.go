@@ -268,7 +268,8 @@ func (m *mirrors) copyFile(ctx context.Context, t *mirror, round int) error {
 		return nil
 	}
 	if since, err := t.cluster.inSyncSince(ctx, t.volume); err != nil || !since.Equal(inSync) {
-		m.report.Notes = append(m.report.Notes, fmt.Sprintf("In round %d of %s, the copy of %s left the in-sync set.", round+1, metricSyncCopy, t.Name))
+		note := fmt.Sprintf("In round %d of %s, the copy of %s left the in-sync set.", round+1, metricSyncCopy, t.Name)
+		m.report.Notes = append(m.report.Notes, note)
 	}
 	return nil
 }

@@ -30,8 +30,8 @@ type JoinMember struct {
 type Adopt struct {
 	Succeed
 	From scstore.DiskID
-	// Members are the members that have answered the successor. Any other one may have exchanged its tail for a later position of the revoked
-	// fence, which this entry takes out of the history.
+	// Members are the members that have answered the successor. Any other one may have exchanged its tail for a later position of the
+	// revoked fence, which this entry takes out of the history.
 	Members   []scstore.DiskID
 	ByCluster bool // The other fields of Succeed report a takeover. Otherwise only those of its Promote count.
 }

@@ -179,7 +179,8 @@ func (t trial) rescue(v Volume) rescue {
 // of them. Any one of them may have confirmed a flush, so all must be left.
 func (t trial) siteInSync(v Volume, site meta.SiteID) bool {
 	isCurrent := func(r meta.Replica) bool { return r.Site == site && !r.Outdated }
-	return slices.Contains(v.InSync, site) && slices.ContainsFunc(v.Replicas, isCurrent) && !slices.ContainsFunc(v.Replicas, func(r meta.Replica) bool {
+	inSync := slices.Contains(v.InSync, site) && slices.ContainsFunc(v.Replicas, isCurrent)
+	return inSync && !slices.ContainsFunc(v.Replicas, func(r meta.Replica) bool {
 		return r.Site == site && (r.Synced || r.Disk == v.Owner || !t.left(r.Disk))
 	})
 }

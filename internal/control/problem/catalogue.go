@@ -135,7 +135,7 @@ var (
 		Code: "out-of-sync", Severity: api.SeverityWarning, Delay: lasting,
 		ExplainedBy: []*Kind{NoMajority, HostUnreachable, HostReplaced, CopyLacksSpace},
 		Text:        "volume {name} is not in sync at site {site}: that site may lack flushed writes",
-		Remedy:      "see scstore volume info, and scstore status at a host of site {site}: it may lack space, or be slower than the writes",
+		Remedy:      "see scstore volume info, and scstore status at a host of site {site}: it may lack space, or be too slow",
 	})
 	MoveIncomplete = declare(Kind{
 		Code: "move-incomplete", Severity: api.SeverityWarning, Delay: lasting, ExplainedBy: unreachable,

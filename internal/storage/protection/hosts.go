@@ -121,7 +121,7 @@ func (w *hostWatcher) lead(ctx context.Context, g meta.GroupID, hosts []cluster.
 
 // neededLevel returns the next level that the placements of a group would gain from, or 0.
 func neededLevel(s *meta.State) meta.Level {
-	isSync := func(id scstore.VolumeID) bool { return placedIn(s, id).Placement.Mode == meta.ModeSync }
+	isSync := func(id scstore.VolumeID) bool { return placedIn(s, id).Mode == meta.ModeSync }
 	switch {
 	case s.Level() < meta.LevelPromises && anyNeedsPromises(s):
 		return meta.LevelPromises

@@ -371,7 +371,8 @@ func TestStream_APromoteNamesTheSilentMemberThatHasTheFlushes(t *testing.T) {
 			s.t.Errorf("without the member, the report is %+v, %v", report, err)
 		}
 		s.switchOn(b)
-		if report, err = c.set.Promote(s.t.Context(), vol, c.disk, PromoteOptions{DryRun: true}); err != nil || report.SilentMembers != nil {
+		report, err = c.set.Promote(s.t.Context(), vol, c.disk, PromoteOptions{DryRun: true})
+		if err != nil || report.SilentMembers != nil {
 			s.t.Errorf("with the member, the report is %+v, %v", report, err)
 		}
 		s.promote(c, c)
@@ -391,7 +392,8 @@ func TestStream_APromoteDoesNotGoOnWithoutTheHostOnWhichItHasCounted(t *testing.
 			}
 			return nil
 		})
-		if report, err := c.set.Promote(s.t.Context(), vol, c.disk, PromoteOptions{LoseEverything: true}); !errors.Is(err, scstore.ErrUnreachable) {
+		report, err := c.set.Promote(s.t.Context(), vol, c.disk, PromoteOptions{LoseEverything: true})
+		if !errors.Is(err, scstore.ErrUnreachable) {
 			s.t.Fatalf("the promote has ended with %+v, %v", report, err)
 		}
 		s.w.heal(b.disk, c.disk)
@@ -489,7 +491,7 @@ func (s *streamedVolume) disturb() {
 		s.switchOn(owner, other)
 		s.wantFlushedAndAPrefix()
 	case 2:
-		s.w.isolate(other, true) // Otherwise it could fetch the write from the third host.
+		s.w.isolate(other, true)                                     // Otherwise it could fetch the write from the third host.
 		s.writeAt(0, randomBytes(scstore.BlockSize, s.rng.Uint64())) // Zeros might change nothing.
 		if s.tryFlush(time.Second) == nil {
 			s.t.Fatal("a flush is answered while a member is cut off")

@@ -236,7 +236,7 @@ func warnOfPromote(e *cli.Env, r api.PromoteReport) {
 	if hosts := strings.Join(r.SilentInSync, " or "); hosts != "" && r.DryRun {
 		e.Message("warning: flushed writes of volume %q may be left out; to keep them all, start host %s first", r.Volume, hosts)
 	} else if hosts != "" {
-		e.Message("warning: flushed writes of volume %q may have been left out, because its in-sync copy did not answer (host %s)", r.Volume, hosts)
+		e.Message("warning: flushed writes of volume %q may have been left out, because host %s did not answer", r.Volume, hosts)
 	}
 	if r.Degraded {
 		e.Message("warning: a copy of volume %q is out of sync, and flushes succeed without it until it catches up, "+

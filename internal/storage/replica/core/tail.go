@@ -54,8 +54,8 @@ func AdoptedTail(v *View, h *Here) scstore.Position {
 	return scstore.Position{}
 }
 
-// Adoption returns the disk whose tail a successor adopts, or the empty one if the chosen position has all that counts. tails has the result
-// of [Adoptable] for each host that has answered.
+// Adoption returns the disk whose tail a successor adopts, or the empty one if the chosen position has all that counts. tails has the
+// result of [Adoptable] for each host that has answered.
 //
 // Each member has every flush, so any one will do, and a successor that is a member needs no other host. Without a member, the newest
 // tail is the best that is left, unless that would part the volume from the other disks of its VM.

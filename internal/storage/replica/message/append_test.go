@@ -86,7 +86,8 @@ func TestAppend_RefusesWhatACopyMustNotStore(t *testing.T) {
 		"the mark of another fence":        {{Mark: at(5, 80)}},
 		"more data than a message may use": {full, full, full, full, full},
 	} {
-		m := Append{scstore.VolumeID{1}, protocol.Append{Fence: 6, Session: protocol.Session{Number: 1}, SizeBytes: 1 << 20, Changes: changes}}
+		session := protocol.Session{Number: 1}
+		m := Append{scstore.VolumeID{1}, protocol.Append{Fence: 6, Session: session, SizeBytes: 1 << 20, Changes: changes}}
 		if _, err := ParseAppend(m.AppendTo(nil, new(runs.Encoder))[lengthBytes:]); !errors.Is(err, scstore.ErrCorrupt) {
 			t.Errorf("%s: got %v, want ErrCorrupt", name, err)
 		}

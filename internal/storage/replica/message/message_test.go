@@ -136,7 +136,8 @@ func TestMessage_RefusesWhatIsCutChangedOrNewer(t *testing.T) {
 func TestHolds_NamesATailAfterAllThatEarlierReleasesRead(t *testing.T) {
 	earlier := Holds{Complete: []scstore.Position{at(3, 3)}}
 	m := Holds{Complete: earlier.Complete, Tail: at(3, 4)}
-	if got, err := ParseHolds(m.AppendTo(nil)); err != nil || got.Tail != m.Tail || !bytes.HasPrefix(m.AppendTo(nil), earlier.AppendTo(nil)) {
+	encoded := m.AppendTo(nil)
+	if got, err := ParseHolds(encoded); err != nil || got.Tail != m.Tail || !bytes.HasPrefix(encoded, earlier.AppendTo(nil)) {
 		t.Errorf("got %+v, %v", got, err)
 	}
 }

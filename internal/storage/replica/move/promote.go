@@ -160,7 +160,8 @@ func (p *promotion) assess(ctx context.Context, to meta.DiskID, revoked scstore.
 	return p.choose(ctx, to, report)
 }
 
-// reassess follows the revocation. It does not settle for less than the first replies have shown, because the user may have relied on those.
+// reassess follows the revocation. It does not settle for less than the first replies have shown, because the user may have relied on
+// those.
 func (p *promotion) reassess(ctx context.Context, to meta.DiskID, report *PromoteReport) error {
 	sources := p.sources()
 	if err := p.ask(ctx, p.fence); err != nil {

@@ -161,8 +161,8 @@ func (r *Runner) tell(action protocol.Action) bool {
 	return true
 }
 
-// Flush returns when all earlier writes are on stable storage here and at each member of the in-sync set. It calls syncHere while the copies
-// sync. It has no time limit of its own. Errors: ErrFenced, ErrClosed; those of syncHere and of a seal; ctx's cause.
+// Flush returns when all earlier writes are on stable storage here and at each member of the in-sync set. It calls syncHere while the
+// copies sync. It has no time limit of its own. Errors: ErrFenced, ErrClosed; those of syncHere and of a seal; ctx's cause.
 func (r *Runner) Flush(ctx context.Context, syncHere func() error) error {
 	number, answer := r.beginFlush(false)
 	if err := syncHere(); err != nil {

@@ -78,8 +78,8 @@
 //
 // The successor (move.Mover.TakeOver) first asks the hosts what they have, only to see whether a takeover is worth beginning. Then it
 // commits an entry that revokes the owner's fence. From there on the log refuses the old owner's commits and its changes of the in-sync
-// set, so the set can only shrink. The successor asks the hosts again ([HoldsAsked]). Take a member that answers, and any flush that the old
-// owner has answered or will ever answer.
+// set, so the set can only shrink. The successor asks the hosts again ([HoldsAsked]). Take a member that answers, and any flush that the
+// old owner has answered or will ever answer.
 //
 //  1. The member has confirmed that flush. If the owner was waiting for it then, that is P2. Otherwise the member has joined later, and
 //     had all answered flushes before the owner asked for that (P3).
@@ -88,13 +88,13 @@
 //  4. The successor takes the newest committed position that the hosts have (core.Choose). If the member's tail does not begin before that,
 //     it adopts the tail (core.Adoption). Otherwise that position is later than the tail, and has all its writes.
 //
-// The successor claims to have lost nothing only if a member has answered (verdict.Judge). The history stays one line, because a single entry
-// names the committed position, adopts a single tail, and grants the new fence.
+// The successor claims to have lost nothing only if a member has answered (verdict.Judge). The history stays one line, because a single
+// entry names the committed position, adopts a single tail, and grants the new fence.
 //
 // The other members that have answered stay in the set. Their tails differ from the adopted one, but only by writes whose flush was never
 // answered. Each keeps its tail until it has fetched the adopted position, so it can stand in if the successor is lost at once. It cannot
-// confirm a flush of the new owner before that, so the tail of the old fence is never adopted after such a flush. A silent member leaves the
-// set. It may not know of the revocation, and exchange its tail for a committed position that the adoption takes out of the history.
+// confirm a flush of the new owner before that, so the tail of the old fence is never adopted after such a flush. A silent member leaves
+// the set. It may not know of the revocation, and exchange its tail for a committed position that the adoption takes out of the history.
 //
 // In P2, the word "committed" matters. A push may carry several epochs, of which the copy marks only the last. If that one is never
 // committed, the successor discards it, and with it the earlier epochs that the copy had in no other form. So the confirmation of a push
@@ -102,7 +102,8 @@
 //
 // If no member answers, a takeover may lose flushed writes. It then happens only within the loss that the placement allows, and says so.
 //
-// A promote by a person takes the same steps, but asks for no verdict: it continues from the best that it finds, and reports what that lacks.
+// A promote by a person takes the same steps, but asks for no verdict: it continues from the best that it finds, and reports what that
+// lacks.
 //
 // The old owner may have writes that the successor has not adopted. They become a branch, a volume of their own, when it returns. With
 // automatic failover it also stops answering requests before the revocation, because its lease ends (device.Handle.Flush waits for that

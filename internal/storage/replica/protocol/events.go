@@ -36,7 +36,8 @@ type (
 		SizeBytes int64
 	}
 
-	// ChangesMissed says that the volume has changed in a way that no [Changed] describes, as in a rollback or a write that failed half way.
+	// ChangesMissed says that the volume has changed in a way that no [Changed] describes, as in a rollback or a write that failed half
+	// way.
 	ChangesMissed struct{ Fence scstore.Fence }
 
 	// SealEnded says that the epoch of the last mark is on stable storage with its facts, or that its seal has failed.

@@ -148,7 +148,8 @@ func (s *search) fail(format string, args ...any) {
 	for _, m := range s.path {
 		what := fmt.Sprintf("%T%+v", s.inputs[m.input], s.inputs[m.input])
 		if v, ok := s.inputs[m.input].(*core.View); ok {
-			what = fmt.Sprintf("applies the log: fence %d of %q, head %s, in sync %v", v.Tenure.Fence, v.Tenure.Holder, v.Record.Head, v.InSync)
+			t := v.Tenure
+			what = fmt.Sprintf("applies the log: fence %d of %q, head %s, in sync %v", t.Fence, t.Holder, v.Record.Head, v.InSync)
 		}
 		fmt.Fprintf(&story, "%s: %.300s\n", append(slices.Clone(modelDisks), "log")[m.host], strings.ReplaceAll(what, " 0 0 0 0", ""))
 	}

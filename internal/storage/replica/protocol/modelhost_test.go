@@ -105,7 +105,8 @@ type (
 )
 
 func newModelHost(self core.Self, planted Bug) *modelHost {
-	h := &modelHost{self: self, planted: planted, now: clock(time.Hour), facts: core.Facts{ID: volume}, marks: map[scstore.Position]writes{}}
+	h := &modelHost{self: self, planted: planted, now: clock(time.Hour), facts: core.Facts{ID: volume}}
+	h.marks = map[scstore.Position]writes{}
 	h.forgetMemory()
 	return h
 }
@@ -162,7 +163,7 @@ func (h *modelHost) react(input any) (review bool) {
 		h.view.Self = h.self
 	case timePasses:
 		h.now += clock(time.Hour)
-		review = h.tellOwner(TimerFired{})
+		h.tellOwner(TimerFired{})
 	case writeAndFlush:
 		return h.writeAndFlush(in)
 	case sealProceeds:

@@ -9,7 +9,8 @@ import (
 	"scstore/internal/storage/replica/core"
 )
 
-// The model has millions of states, but each host and the log have far fewer. So these get numbers, and each of their steps is computed once.
+// The model has millions of states, but each host and the log have far fewer. So these get numbers, and each of their steps is computed
+// once.
 
 var modelDisks = []meta.DiskID{"a1", "b1", "c1"}
 

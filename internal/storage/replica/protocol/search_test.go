@@ -35,11 +35,14 @@ func TestModel_LosesNoFlush(t *testing.T) {
 //test:slow
 func TestModel_LosesNoFlushInLargerSearches(t *testing.T) {
 	wantSafe(t, map[string]budget{
-		"two flushes and two takeovers":  {flushes: 2, takeovers: 1},
-		"two flushes and a lost message": {flushes: 2, losses: 1},
-		"two flushes and a crash":        {flushes: 2, crashes: 1},
-		"a flush and a lost disk":        {flushes: 1, lostDisks: 1},
-		"a flush and changes of the set": {flushes: 1, timeouts: 1},
+		"two flushes and two takeovers":             {flushes: 2, takeovers: 1},
+		"two flushes and a lost message":            {flushes: 2, losses: 1},
+		"two flushes and a crash":                   {flushes: 2, crashes: 1},
+		"a flush and a lost disk":                   {flushes: 1, lostDisks: 1},
+		"a flush and changes of the set":            {flushes: 1, timeouts: 1},
+		"a flush and a recovery":                    {flushes: 1, timeouts: 1, recovers: true},
+		"a flush, a lost message and two takeovers": {flushes: 1, losses: 1, takeovers: 1},
+		"a flush, a crash and two takeovers":        {flushes: 1, crashes: 1, takeovers: 1},
 	})
 }
 
@@ -56,17 +59,39 @@ func TestModel_FindsPlantedBugs(t *testing.T) {
 		budget budget
 		want   string
 	}{
-		"a member that is ahead passes its surplus on":      {bug: BugKeepsSurplus, budget: budget{flushes: 2, takeovers: 1}, want: "left out"},
-		"a member that is behind is lost as a candidate":    {bug: BugForgetsTail, budget: budget{flushes: 2, takeovers: 1}, want: "flushed writes"},
-		"a member that has lost its data still counts":      {bug: BugVouchesForLost, budget: budget{flushes: 1, lostDisks: 1}, want: "flushed writes"},
-		"an owner that has lost power reuses a position":    {bug: BugSendsEarlyMark, budget: budget{flushes: 2, timeouts: 1, crashes: 1}, want: "position"},
-		"a committed position wins over a member's tail":    {bug: BugHidesTail, budget: budget{flushes: 1}, want: "flushed writes"},
-		"a command names a position that is not committed":  {bug: BugStreamsCommit, budget: budget{flushes: 2, commits: true}, want: "command"},
-		"the set is trusted after a recovery":               {inLog: meta.BugRecoversSet, budget: budget{flushes: 2, timeouts: 1, recovers: true}, want: "recovery"},
-		"a slow log stops flushes":                          {bug: BugFlushAwaitsCommit, budget: budget{flushes: 2, noQuorum: true}, want: "waits for the log"},
-		"a flush skips a member":                            {bug: BugSkipsMember, budget: budget{flushes: 2}, want: "flushed writes"},
-		"a copy joins before flushes wait for it":           {bug: BugJoinsUnawaited, budget: budget{flushes: 2, timeouts: 2}, want: "flushed writes"},
-		"a copy takes writes under a fence that it refuses": {bug: BugTakesRevoked, budget: budget{flushes: 2, takeovers: 1}, want: "left out"},
+		"a member that is ahead passes its surplus on": {
+			bug: BugKeepsSurplus, budget: budget{flushes: 2, takeovers: 1}, want: "left out",
+		},
+		"a member that is behind is lost as a candidate": {
+			bug: BugForgetsTail, budget: budget{flushes: 2, takeovers: 1}, want: "flushed writes",
+		},
+		"a member that has lost its data still counts": {
+			bug: BugVouchesForLost, budget: budget{flushes: 1, lostDisks: 1}, want: "flushed writes",
+		},
+		"an owner that has lost power reuses a position": {
+			bug: BugSendsEarlyMark, budget: budget{flushes: 2, timeouts: 1, crashes: 1}, want: "position",
+		},
+		"a committed position wins over a member's tail": {
+			bug: BugHidesTail, budget: budget{flushes: 1}, want: "flushed writes",
+		},
+		"a command names a position that is not committed": {
+			bug: BugStreamsCommit, budget: budget{flushes: 2, commits: true}, want: "command",
+		},
+		"the set is trusted after a recovery": {
+			inLog: meta.BugRecoversSet, budget: budget{flushes: 2, timeouts: 1, recovers: true}, want: "recovery",
+		},
+		"a slow log stops flushes": {
+			bug: BugFlushAwaitsCommit, budget: budget{flushes: 2, noQuorum: true}, want: "waits for the log",
+		},
+		"a flush skips a member": {
+			bug: BugSkipsMember, budget: budget{flushes: 2}, want: "flushed writes",
+		},
+		"a copy joins before flushes wait for it": {
+			bug: BugJoinsUnawaited, budget: budget{flushes: 2, timeouts: 2}, want: "flushed writes",
+		},
+		"a copy takes writes under a fence that it refuses": {
+			bug: BugTakesRevoked, budget: budget{flushes: 2, takeovers: 1}, want: "left out",
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			states, story := explore(c.budget, c.bug, c.inLog)

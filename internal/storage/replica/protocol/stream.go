@@ -47,7 +47,8 @@ type follower struct {
 	base    start            // The session began there.
 	has     scstore.Position // This is the newest position that the copy is known to have.
 
-	// The changes up to these offsets were sent, were sent with a request to sync, are in the copy's store, and are on stable storage there.
+	// The changes up to these offsets were sent, were sent with a request to sync, are in the copy's store, and are on stable storage
+	// there.
 	sent, syncing, taken, durable Offset
 	boot                          uint64 // The copy has said so in this start.
 
@@ -270,8 +271,8 @@ func (o *Owner) confirm(f *follower, e Appended) {
 	}
 }
 
-// mayJoin makes flushes wait for a disk that has the head, and reports whether it has all earlier ones. Only then may the log admit it (P3),
-// and only in the start in which it has said so.
+// mayJoin makes flushes wait for a disk that has the head, and reports whether it has all earlier ones. Only then may the log admit it
+// (P3), and only in the start in which it has said so.
 func (o *Owner) mayJoin(disk meta.DiskID, head scstore.Position) (boot uint64, ok bool) {
 	st := &o.stream
 	f := st.follower(disk)

@@ -148,7 +148,8 @@ func (c *Copy) completeEpochs(s *CopyState) {
 func (c *Copy) settled(s *CopyState) bool {
 	v, h, keep, none := s.View, &s.Here, &c.retention, scstore.Position{}
 	switch {
-	case s.Unsaved, s.Changing, s.Filling, s.Reserved, h.LacksSpace, h.Owes, h.Jump != nil, h.Tail != nil, len(h.Pending) > 0, flatteningDue(s):
+	case s.Unsaved, s.Changing, s.Filling, s.Reserved, h.LacksSpace, h.Owes, h.Jump != nil, h.Tail != nil,
+		len(h.Pending) > 0, flatteningDue(s):
 		return false // Work is running, or waits for its next attempt.
 	case h.Partial != none && !keep.OnDemand, !h.HasAll(h.Bases), len(keep.Backfill) > 0:
 		return false // Blocks are missing.
