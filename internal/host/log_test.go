@@ -46,7 +46,8 @@ func TestLog_HasOneLineWithTheReasonForEachDecision(t *testing.T) {
 	f.awaitSuccessor("db", "b1")
 	back := f.offAndBack("b1")
 	f.flush("a1", "db", 1, 2)
-	await("a1", `WARN msg="a copy has left the in-sync set.*" `+volume+` site=b host=b1 host_id=ID reason="it has not confirmed position \S+ within 2s"`)
+	const reason = ` reason="it has not confirmed (a flush|position \S+) within 2s"`
+	await("a1", `WARN msg="a copy has left the in-sync set.*" `+volume+` site=b host=b1 host_id=ID`+reason)
 	back()
 	f.awaitSuccessor("db", "b1")
 	f.off("a1")

@@ -474,6 +474,7 @@ func TestStop_SucceedsWhileAFlushWaitsForItsCopy(t *testing.T) {
 	t.Parallel()
 	f := newFleet(t, "a1", "b1", "c1")
 	f.volume("a1", "db", api.Placement{Sites: []string{"b"}, Mode: "sync", DegradeAfterMs: api.Never})
+	f.awaitVerdict("db", "the copy is in sync", func(v *api.IfLost) bool { return v.Host.Loss == api.LossUnflushed })
 	f.off("b1")
 	f.off("c1")
 	c, flushed := f.hosts["a1"].dial(t, "db"), make(chan error, 1)
