@@ -193,7 +193,8 @@ func (t *takeover) tell(ctx context.Context, op meta.Succeed) {
 		loss = fmt.Sprintf("the writes of at most %d s", op.Loss.Seconds)
 	}
 	o.Logger.Warn("volume taken over", "volume", op.ID, "from", t.owner, "to", op.Holder, "reason", reason,
-		"position", last.Position.String(), "lossless", op.Lossless, "lost_epochs", op.Loss.Epochs, "loses", loss, "silent_hosts", t.report.Silent)
+		"position", last.Position.String(), "lossless", op.Lossless, "lost_epochs", op.Loss.Epochs, "loses", loss,
+		"silent_hosts", t.report.Silent)
 	o.TakenOver(ctx, op.ID, t.group)
 }
 
