@@ -80,6 +80,6 @@ const (
 	BugRevokedCommits     // a commit under a revoked fence is accepted
 	BugBothWin            // Cancel wins after HandOff
 	BugDroppedPin         // a pin is confirmed but not kept
-	BugRecoversSet        // a recovery keeps the in-sync set of a state that may be old
 	BugOtherRefusal       // a refusal names another port at each host, as in release 0.1
+	BugRecoversSet        // a recovery keeps the in-sync set of a state that may be old
 )
