@@ -37,6 +37,10 @@ func (s *surroundings) Waits() bool   { return s.waits }
 
 func (s *surroundings) LeaseHolds() bool { return !time.Now().Before(s.leaseFrom) }
 
+func (s *surroundings) CommitsEachFlush() bool { return false }
+
+func (s *surroundings) Commit(context.Context) error { return errors.ErrUnsupported }
+
 func (s *surroundings) AwaitPace(context.Context) {}
 
 func (s *surroundings) Flush(_ context.Context, syncHere func() error) error {

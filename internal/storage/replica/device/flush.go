@@ -7,6 +7,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"scstore/internal/base/failpoint"
+	"scstore/internal/storage/replica/message"
 )
 
 // slowFlush is the time after which a flush always gets a line in the log.
@@ -53,14 +54,28 @@ func (h *Handle) flushHere(ctx context.Context) error {
 	return v.Flush(ctx)
 }
 
-// flushEverywhere syncs here while the members of the in-sync set do the same.
+// flushEverywhere waits for the in-sync set, and logs how long that took.
 func (h *Handle) flushEverywhere(ctx context.Context) error {
 	host := h.of.host
 	began := host.Now()
-	err := h.flusher.Flush(ctx, func() error { return h.flushHere(ctx) })
+	err := h.syncWithCopies(ctx)
 	if waited := host.Now() - began; err != nil || waited > slowFlush || host.FlushLines.Allow() {
 		host.Logger.Debug("a flush has waited for the in-sync set",
 			"volume", h.of.id, "waited", waited, "unsealed_bytes", h.unsealed.Load(), "err", err)
 	}
 	return err
+}
+
+// syncWithCopies syncs here while the members of the in-sync set do the same.
+func (h *Handle) syncWithCopies(ctx context.Context) error {
+	// If the flush seals an epoch, that syncs it. A large one is synced before, where no lock is held meanwhile.
+	if unsealed := h.unsealed.Load(); unsealed == 0 || unsealed > message.MaxPushBytes || !h.flusher.CommitsEachFlush() {
+		return h.flusher.Flush(ctx, func() error { return h.flushHere(ctx) })
+	}
+	_, done, err := h.use()
+	if err != nil {
+		return err
+	}
+	done()
+	return h.flusher.Commit(ctx)
 }

@@ -60,6 +60,8 @@ type Blocks interface {
 type Flusher interface {
 	Waits() bool
 	Flush(ctx context.Context, syncHere func() error) error
+	CommitsEachFlush() bool
+	Commit(ctx context.Context) error
 	AwaitPace(ctx context.Context)
 	LeaseHolds() bool
 }

@@ -178,6 +178,13 @@ func (r *Runner) Commit(ctx context.Context) error {
 	return r.await(ctx, number, answer)
 }
 
+// CommitsEachFlush reports whether Flush would wait for a commit anyway, so that Commit saves it a sync.
+func (r *Runner) CommitsEachFlush() bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.machine.CommitsEachFlush()
+}
+
 func (r *Runner) beginFlush(commits bool) (number uint64, answer chan error) {
 	answer = make(chan error, 1)
 	r.mu.Lock()

@@ -78,6 +78,7 @@ func (o *Owner) keepInSync(s *OwnerState) {
 		o.askForChanges(0)
 		return
 	}
+	o.stream.unavailable = !v.Streams
 	if set.fence != h.Fence {
 		o.stopStream()
 		*set = inSync{fence: h.Fence, confirmed: core.Confirmed{}, peers: map[Mirror]*peer{}, sites: v.InSync}

@@ -26,6 +26,8 @@ type stream struct {
 	boot      uint64
 	sizeBytes int64
 
+	unavailable bool // The cluster has a host of a release without streams.
+
 	asked   scstore.Fence // The host was told to pass on the changes under this fence, or this is 0.
 	flowing bool          // It has begun to do so.
 	// decides says that a flush may be answered when the awaited followers have it. Otherwise only a commit ends a flush.
@@ -72,6 +74,9 @@ func (st *stream) follower(disk meta.DiskID) *follower {
 	}
 	return nil
 }
+
+// CommitsEachFlush reports whether no stream will answer a flush, because the cluster has a host of an earlier release.
+func (o *Owner) CommitsEachFlush() bool { return o.stream.unavailable }
 
 // stopStream forgets the copies and the journal. Flushes need a commit from here on.
 func (o *Owner) stopStream() {
