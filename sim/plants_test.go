@@ -12,12 +12,12 @@ import (
 
 // lastCaught has the seeds at which the search for the rare bugs begins. Others do as well, and take longer.
 var lastCaught = map[sim.Bug]uint64{
-	sim.BugMovesAlone: 1687, sim.BugRevokedAccepts: 450, sim.BugContinuesEarly: 1947,
-	sim.BugFlushUnchecked: 417, sim.BugIgnoresBound: 80, sim.BugTakesAnyCopy: 54,
+	sim.BugMovesAlone: 1907, sim.BugRevokedAccepts: 637, sim.BugContinuesEarly: 1027,
+	sim.BugFlushUnchecked: 863, sim.BugIgnoresBound: 80, sim.BugTakesAnyCopy: 104, sim.BugCountsUncommitted: 74,
 }
 
 //test:slow
-func TestWorld_PlantedBugsAreCaught(t *testing.T) {
+func TestWorld_CatchesEachPlantedBug(t *testing.T) {
 	for name, bug := range map[string]sim.Bug{
 		"the doubt rule is ignored":                 sim.BugIgnoreDoubt,
 		"the draining mark is not looked at":        sim.BugForgetMark,
