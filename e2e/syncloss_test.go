@@ -3,7 +3,10 @@ package e2e_test
 import (
 	"errors"
 	"fmt"
+	"os/exec"
+	"path/filepath"
 	"slices"
+	"strings"
 	"syscall"
 	"testing"
 	"time"
@@ -81,8 +84,19 @@ func TestSync_GoesOnWithoutAQuorum(t *testing.T) {
 	check(t, s.Kill("a1"))
 	ended()
 	check(t, errors.Join(s.Start(t.Context(), "b1"), s.Start(t.Context(), "c1"), s.WaitReady(t.Context(), "a2")))
+	expectExportWarning(t, s, "a2", g.name)
 	at(t, s, "a2", "volume", "promote", g.name, "--to", "a/a2")
 	g.expect(t, s.Host("a2").URL(g.name), g.flushed, g.acked+1)
+}
+
+// expectExportWarning exports a volume whose owner is lost. Until a promote, the copy shows only what was committed.
+func expectExportWarning(t *testing.T, s *e2e.Sites, host, name string) {
+	t.Helper()
+	socket, file := "unix:"+filepath.Join(s.Folder(host), "api.sock"), filepath.Join(t.TempDir(), "disk.raw")
+	said, err := exec.CommandContext(t.Context(), program, "--host", socket, "volume", "export", name, file).CombinedOutput()
+	if err != nil || !strings.Contains(string(said), "warning: the export may lack the last writes") {
+		t.Errorf("an export at a copy without an owner ended with %v, and said: %s", err, said)
+	}
 }
 
 // awaitFlushed waits until the running load has flushed some more writes.
