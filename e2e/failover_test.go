@@ -1,8 +1,10 @@
 package e2e_test
 
 import (
+	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -219,6 +221,47 @@ func TestSync_MovesDegradesAndReturnsUnderLoad(t *testing.T) {
 	ended()
 	promote(t, s, "disk", "a")
 	g.expect(t, s.Host("a").URL("disk"), g.flushed, g.acked+1)
+}
+
+// Without a copy to wait for, these clients rewrite a few blocks faster than the stream could follow. The copy keeps up with the epochs,
+// which have each block once, and has to get from there into the stream.
+//
+//test:slow
+func TestSync_ACopyReturnsWhileAGuestWritesAsFastAsItCan(t *testing.T) {
+	s := startSites(t, 20*time.Millisecond, 100e6)
+	at(t, s, "a", "volume", "create", "disk", "--size", "4M")
+	at(t, s, "a", "placement", "set", "disk", "--replicas", "b", "--mode", "sync", "--degrade-after", "4s")
+	waitLossless(t, s, "a", "disk")
+	to, stop, written := dial(t, s.Host("a").URL("disk")), make(chan struct{}), make(chan []byte)
+	go func() {
+		var data []byte
+		defer func() { written <- data }()
+		for n := uint64(0); ; n++ {
+			data = random(mib, n)
+			if err := errors.Join(to.WriteAt(t.Context(), data, 0, 0), to.Flush(t.Context())); err != nil {
+				t.Error(err)
+				return
+			}
+			select {
+			case <-stop:
+				return
+			default:
+			}
+		}
+	}()
+	last := sync.OnceValue(func() []byte { close(stop); return <-written })
+	defer last()
+	back := lose(t, s, "b", cutOff)
+	waitVolume(t, s, "a", "disk", func(w api.Where) bool { return !w.Protection.Lossless })
+	back()
+	waitLossless(t, s, "a", "disk")
+	want, got := last(), make([]byte, mib)
+	check(t, s.Kill("a"))
+	promote(t, s, "disk", "b")
+	check(t, dial(t, s.Host("b").URL("disk")).ReadAt(t.Context(), got, 0))
+	if !bytes.Equal(got, want) {
+		t.Error("the copy that has returned lacks the last flush")
+	}
 }
 
 // loseMachine loses site a, where a VM serves a client at site c. It returns the time until that is served again.

@@ -3,6 +3,8 @@ package protocol
 import (
 	"slices"
 	"time"
+
+	"scstore"
 )
 
 // A guest can write faster than a copy takes the changes. This file slows it down then, so that the journal stays small and a flush short.
@@ -17,6 +19,9 @@ const (
 	MaxJournalBytes = 32 << 20
 	// HoldPatience is for how long writes wait for a member that makes no progress. Then it has to fetch them later, and only flushes wait.
 	HoldPatience = 2 * time.Second
+	// nearEpochs is how many epochs a copy outside the in-sync set may lack and still slow the guest down. Epochs carry a block once
+	// however often it was rewritten, so a copy can keep up with them and never with the stream. It would then never return to the set.
+	nearEpochs scstore.Epoch = 3
 )
 
 // pace says whether the guest's writes wait.
@@ -40,7 +45,10 @@ func (o *Owner) adaptWindow(f *follower, taken Offset) {
 	}
 }
 
-// keepPace trims the journal, and makes writes wait while a member that makes progress is too far behind.
+// paces reports whether the guest is slowed down for a disk: a member, or a copy that is about to become one.
+func (f *follower) paces() bool { return f.member || f.heard && f.returning }
+
+// keepPace trims the journal, and makes writes wait while a copy that makes progress is too far behind.
 func (o *Owner) keepPace() {
 	st, limit := &o.stream, Offset(MaxJournalBytes)
 	if o.options.Crowded != nil && o.options.Crowded() {
@@ -53,7 +61,7 @@ func (o *Owner) keepPace() {
 		if f.attached() {
 			behind = st.end-f.taken > min(f.window, limit)
 		}
-		if patience := f.progressAt + HoldPatience; behind && f.member && !st.pace.movesOn && o.now < patience {
+		if patience := f.progressAt + HoldPatience; behind && f.paces() && !st.pace.movesOn && o.now < patience {
 			until = max(until, patience)
 		}
 	}

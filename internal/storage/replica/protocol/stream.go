@@ -42,6 +42,8 @@ type follower struct {
 	disk   meta.DiskID
 	member bool
 	heard  bool
+	// returning says that the disk is no member and lacks at most nearEpochs, or did so when its session began.
+	returning bool
 	// joinsAt is the head at which the owner has asked the log to admit the disk, for as long as that is the head. Otherwise it is zero.
 	joinsAt scstore.Position
 
@@ -130,6 +132,9 @@ func (o *Owner) reviewStream(s *OwnerState, known copies) {
 				o.detach(f)
 			}
 		}
+		if f.member || !f.attached() { // A member that leaves for being slow does not slow the guest for the rest of its session.
+			f.returning = !f.member && s.Here.Head.Epoch <= f.has.Epoch+nearEpochs
+		}
 		if !f.attached() && s.Serving && !s.Unsaved && s.Here.Draining == nil {
 			o.attach(f)
 		}
@@ -171,6 +176,7 @@ func (o *Owner) attach(f *follower) {
 	st.sessions++
 	f.session, f.base, f.attachedAt = Session{st.boot, st.sessions}, start{f.has, offset}, o.now
 	f.sent, f.taken, f.syncing, f.durable, f.progressAt = offset, offset, 0, 0, o.now
+	f.window = max(f.window, st.end-offset) // The guest goes on, at half the copy's rate, until the copy has caught up.
 }
 
 // needsEpoch reports whether a copy can follow only after another seal, even if nothing is written.
@@ -220,6 +226,10 @@ func (o *Owner) send(f *follower, all bool) {
 		return
 	}
 	to, needed := max(st.sendable(), f.sent), f.base.offset
+	// The copy may refuse the session. Much data would then only delay the next attempt, until that is refused as too late.
+	if f.durable == 0 && to-f.base.offset > minWindow {
+		to = f.sent
+	}
 	if f.awaited() {
 		needed = max(needed, st.answered, o.flushes.newest())
 	}

@@ -155,6 +155,39 @@ func TestStream_SlowsAGuestDownForACopyThatMakesProgress(t *testing.T) {
 	}
 }
 
+// TestStream_ACopyThatReturnsGetsItsBacklogOnlyAfterItHasAnswered has a guest that has written 8 MiB since the copy's position.
+func TestStream_ACopyThatReturnsGetsItsBacklogOnlyAfterItHasAnswered(t *testing.T) {
+	owner, outside := NewOwner(options), streaming
+	outside.member = false
+	var sent Offset
+	held := false
+	step := func(e OwnerEvent) {
+		for _, action := range owner.Step(0, e) {
+			switch a := action.(type) {
+			case HoldWrites:
+				held = a.Hold
+			case Append:
+				sent += Offset(len(a.Changes))
+			}
+		}
+	}
+	const backlog = 8 << 20 / scstore.BlockSize
+	step(Reviewed{outside.owner()})
+	step(ChangesFollow{Fence: 1, After: at(5)})
+	for range backlog {
+		step(write(block))
+	}
+	if step(Reviewed{outside.owner()}); sent != 0 || held {
+		t.Fatalf("before the copy has taken the session, %d blocks are sent, and writes wait: %v", sent, held)
+	}
+	if step(confirmation(0)); sent != backlog {
+		t.Fatalf("%d blocks are sent, want %d", sent, backlog)
+	}
+	if step(write(block)); !held {
+		t.Error("the guest can get further ahead of a copy that is about to return")
+	}
+}
+
 func TestStream_SendsLargeWritesBeforeTheirFlush(t *testing.T) {
 	steps := streamBegins()
 	const blocks = sendBytes / scstore.BlockSize
