@@ -60,6 +60,7 @@ type sealHold struct {
 	active bool
 	joiner Mirror
 	until  time.Duration
+	nextAt time.Duration // After a hold that was in vain, no other one begins before then. Two joiners could otherwise take turns for ever.
 }
 
 func (set *inSync) peer(m Mirror) *peer {
@@ -200,7 +201,7 @@ func (o *Owner) holdSealsFor(s *OwnerState, known copies, joiner Mirror) {
 	p := o.set.peer(joiner)
 	disk, _ := known.reached(joiner)
 	isClose := p.keepsUp || o.set.confirmed.Newest(disk) == s.Here.Head
-	if !isClose || o.hold.active || s.Here.Source || o.now < p.joinAfter {
+	if !isClose || o.hold.active || s.Here.Source || o.now < max(p.joinAfter, o.hold.nextAt) || o.stream.needsEpoch(s.Here.Head) {
 		return
 	}
 	p.joinAfter, p.keepsUp = o.now+joinPause+joinPatience, false
@@ -210,10 +211,17 @@ func (o *Owner) holdSealsFor(s *OwnerState, known copies, joiner Mirror) {
 }
 
 func (o *Owner) releaseSealsIfDue() {
-	if o.hold.active && (o.now >= o.hold.until || !slices.Contains(o.set.joiners, o.hold.joiner)) {
+	switch {
+	case !o.hold.active:
+		return
+	case !slices.Contains(o.set.joiners, o.hold.joiner):
 		o.hold = sealHold{}
-		o.emit(ReleaseSeals{})
+	case o.now >= o.hold.until:
+		o.hold = sealHold{nextAt: o.now + joinPatience}
+	default:
+		return
 	}
+	o.emit(ReleaseSeals{})
 }
 
 // tellChanges tells people of the sites and the copies that have left or joined the set since the last view.
