@@ -502,7 +502,8 @@ func (k *checker) ended() {
 
 // branched checks that everything written under a lost fence was kept.
 func (k *checker) branched(at tenure, l *line) {
-	if r, ok := k.ref.Get(at.id); !ok || r.Life != meta.Live || l.acked == k.at(at.id, l.fork) {
+	// An adopted tail may also have later writes, which the owner has sent and then lost in a crash.
+	if r, ok := k.ref.Get(at.id); !ok || r.Life != meta.Live || k.at(at.id, l.fork).includes(l.acked) {
 		return
 	}
 	if l.owner != nil && l.owner.lost || l.owner == nil && k.w.lostHost != nil {

@@ -25,7 +25,7 @@ type following struct {
 type reader struct {
 	at      scstore.Position
 	pinned  bool // Its host has applied a pin of the position.
-	excused bool // Another host has ended that pin, because it was full and did not hear this one.
+	excused bool // A full host that did not hear this one has ended that pin, or the position is here in a mark without a name.
 }
 
 // reviewSoon reviews one volume after a moment.
@@ -142,6 +142,9 @@ func (h *host) giveUpData(c *replica, v *core.View, action protocol.Action) bool
 		if c.Tail != nil && c.Tail.Base == a.At && !c.Tail.Written { // A real host keeps the mark.
 			c.tail = tail{open: c.tailContent(), synced: c.tailContent(), aside: true}
 			c.Tail.Written = true
+		}
+		for _, r := range c.readers { // It keeps the mark for these too, so they need no other host.
+			r.excused = r.excused || r.at == a.At
 		}
 		c.drop(a.At)
 	case protocol.EndTail:
