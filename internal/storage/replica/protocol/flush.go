@@ -74,6 +74,9 @@ func borrows(v *core.View, confirmed core.Confirmed) bool {
 const (
 	// maxRounds is how many rounds of a volume overlap, so that a flush seldom waits for the end of an earlier one.
 	maxRounds = 4
+	// maxUncommitted is the number of uncommitted epochs at which no round begins. The stream may overtake any number of rounds while the
+	// log has no quorum, and each would leave an epoch.
+	maxUncommitted = MaxPending + maxRounds
 	// maxRoundGap limits the time between the beginnings of two rounds.
 	maxRoundGap = 100 * time.Millisecond
 )
@@ -114,7 +117,7 @@ func (o *Owner) beginRound() {
 	if q.next.first != 0 && !o.flushes.has(q.next.first, q.next.last) { // The stream has answered them meanwhile.
 		q.next, q.nextAt = round{}, 0
 	}
-	if q.next.first == 0 || len(q.running) >= maxRounds {
+	if q.next.first == 0 || len(q.running) >= maxRounds || o.tenure.uncommitted >= maxUncommitted {
 		return
 	}
 	if turn := q.latest + q.gap; q.nextAt == 0 && len(q.running) > 0 && o.now < turn {

@@ -44,6 +44,8 @@ type tenure struct {
 	awaits   bool             // Flushes wait for the first copies of a new volume.
 	complete scstore.Position // This is the newest position that the saved facts list as complete.
 	view     *core.View       // It is kept only while a round is running, because it can be large.
+
+	uncommitted int // So many sealed epochs wait for the log.
 }
 
 // outbox collects the actions of one step.
@@ -155,7 +157,7 @@ func (o *Owner) remember(s *OwnerState) {
 	h := s.Here
 	o.tenure = tenure{head: h.Head, awaits: len(h.Awaited) > 0}
 	if h.Fence > h.Floor {
-		o.tenure.fence = h.Fence
+		o.tenure.fence, o.tenure.uncommitted = h.Fence, len(h.Pending)
 	}
 	if !s.Unsaved {
 		o.tenure.complete = h.NewestHeld()

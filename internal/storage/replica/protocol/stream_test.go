@@ -95,6 +95,19 @@ func TestStream_OneSilentCopy(t *testing.T) {
 	}...))
 }
 
+func TestStream_SealsOnlySoManyEpochsWithoutAQuorum(t *testing.T) {
+	stuck := streaming
+	stuck.sealed += maxUncommitted
+	owner := NewOwner(options)
+	seals := func(e OwnerEvent) bool { return slices.Contains(owner.Step(0, e), Action(Seal{Round: 1})) }
+	if seals(Reviewed{stuck.owner()}) || seals(FlushArrived{Number: 1}) {
+		t.Fatal("a flush has sealed one more epoch that the log cannot commit")
+	}
+	if stuck.committed = stuck.sealed; !seals(Reviewed{stuck.owner()}) {
+		t.Error("the flush gets no round after the commit")
+	}
+}
+
 func TestStream_OneTakeover(t *testing.T) {
 	revoked := streaming
 	revoked.revoked, revoked.tail = true, true
