@@ -404,6 +404,9 @@ func (h *host) adopt(c *replica, f scstore.Fence, start scstore.Position, blocks
 	c.open, c.Tail, c.tail = image{}, nil, tail{}
 	switch v := c.version(start); {
 	case v != nil:
+		if v.missing != 0 && !h.isRoot(c.id, v.base) { // A promote has ended the tether. Other hosts have the start itself.
+			v.base = start
+		}
 		c.open = v.image
 	case start == scstore.Position{}:
 		c.open.data = h.baseOf(c.id)
