@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"scstore"
+	"scstore/consensus/meta"
 	"scstore/fs/block"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/table"
@@ -26,6 +27,8 @@ const (
 	repairEvery = 2 * time.Second
 	// repairAgain is the time until a block that no host had is asked for again in the background.
 	repairAgain = time.Minute
+	// repairSealPatience limits the wait for an epoch that a repair needs. Without a quorum the copies get it, but it is not committed.
+	repairSealPatience = 5 * time.Second
 )
 
 // Repair replaces a damaged block by a good one of another host. read is the position at which it was read, or zero.
@@ -38,6 +41,28 @@ func (s *Set) Repair(ctx context.Context, d block.Damage, read scstore.Position,
 	if err != nil {
 		return &block.DamagedError{Damage: d}
 	}
+	err = s.repairFromCopies(ctx, r, d, read, class)
+	if err != nil && read == (scstore.Position{}) && r.sealTails(ctx) {
+		return s.repairFromCopies(ctx, r, d, read, class)
+	}
+	return err
+}
+
+// sealTails turns the tails of the in-sync set into a position, because a host gives out blocks only by position. It reports whether this
+// host streams its writes to such copies.
+func (r *Replica) sealTails(ctx context.Context) bool {
+	v, err := r.view()
+	if err != nil || !r.writes() || !v.Streams || !slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool { return m.Synced }) {
+		return false
+	}
+	ctx, cancel := context.WithTimeout(ctx, repairSealPatience)
+	defer cancel()
+	_ = r.owner.Commit(ctx) // The next attempt shows whether a copy has got the position.
+	return true
+}
+
+// repairFromCopies asks the other hosts for a block at the positions that they are known to have.
+func (s *Set) repairFromCopies(ctx context.Context, r *Replica, d block.Damage, read scstore.Position, class quicnet.Class) error {
 	v, _ := r.view() // without it no host is asked
 	confirmed, _ := r.owner.Copies()
 	asks := core.RepairSources(&v, read, confirmed, s.rtt)

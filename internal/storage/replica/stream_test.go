@@ -331,6 +331,20 @@ func TestStream_ADamagedBlockOfTheAdoptedTailIsRepaired(t *testing.T) {
 	t.Run("from the old owner", func(t *testing.T) { withStreams(t, 2, 1, repairs) })
 }
 
+func TestStream_AFlushedBlockIsRepairedBeforeItsEpochIsSealed(t *testing.T) {
+	withStreams(t, 2, 1, func(s *streamedVolume) {
+		s.commit(1)
+		time.Sleep(100 * time.Millisecond)
+		rotting := randomBytes(scstore.BlockSize, 7)
+		s.writeAt(0, rotting)
+		s.check(s.tryFlush(time.Minute))
+		s.damage(s.owner, rotting)
+		if !bytes.Equal(s.owner.read(vol), s.flushed) {
+			t.Error("the owner reads other content than was flushed")
+		}
+	})
+}
+
 // damage flips a bit of the block with some content in the store of a host.
 func (s *streamedVolume) damage(h *testHost, block []byte) {
 	names, err := h.memory.List()
