@@ -123,7 +123,7 @@ release-data: tools ## record what the release COMMIT leaves to later ones: fold
 
 .PHONY: vuln
 vuln: ## list known vulnerabilities of the dependencies; needs a network, not part of ci
-	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.9.0 $(PKGS)
+	$(GO) run golang.org/x/vuln/cmd/govulncheck@v1.11.0 $(PKGS)
 
 .PHONY: clean
 clean: ## remove build results

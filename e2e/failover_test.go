@@ -60,7 +60,7 @@ func guard(t *testing.T, s *e2e.Sites, name string, flags ...string) *guarded {
 	t.Helper()
 	at(t, s, "a", "volume", "create", name, "--size", "16M")
 	at(t, s, "a", append([]string{"placement", "set", name, "--replicas", "a,b", "--failover", "auto"}, flags...)...)
-	return &guarded{chain: chain{blocks: 2048}, name: name, sync: slices.Contains(flags, "sync")}
+	return &guarded{blocks: 2048, name: name, sync: slices.Contains(flags, "sync")}
 }
 
 // waitGuarded waits until another host would take a volume over, with mode sync without a loss.

@@ -78,7 +78,7 @@ func startMonth(t *testing.T) *month {
 	seed, dir := testkit.Seed(t), openFolder(t)
 	w := &trial{
 		t: t, ctx: t.Context(), plan: trialPlan{Seed: seed}, record: evidence.Of(t), tally: &tally{}, begun: time.Now(), askAt: elder,
-		dir: dir, roster: roster{hosts: []string{"a1", "b1", "c1"}}, clients: map[string]*api.Client{}, mounts: map[string]string{},
+		dir: dir, hosts: []string{"a1", "b1", "c1"}, clients: map[string]*api.Client{}, mounts: map[string]string{},
 	}
 	m := &month{trial: w, dice: rand.New(rand.NewPCG(seed, 1)), journal: &hostJournal{trial: w}}
 	m.surveys = map[string]safeguardtest.Survey{}

@@ -168,7 +168,7 @@ func TestPrograms_TheJudgeAllowsOnlyTheLossesOfThePlacement(t *testing.T) {
 	t.Parallel()
 	call := func(number int64, kind, way string, found int64) *toldCall {
 		at := time.Duration(10 * number)
-		return &toldCall{fileCall: fileCall{Kind: kind, Way: way}, period: period{at, at + 1}, Number: number, Inode: 1, Found: found}
+		return &toldCall{Kind: kind, Way: way, period: period{at, at + 1}, Number: number, Inode: 1, Found: found}
 	}
 	between := []period{{25, 26}}
 	for name, c := range map[string]struct {

@@ -207,12 +207,12 @@ func (c *testCluster) makeFiles(t testing.TB) {
 		tar.Header
 		content []byte
 	}{
-		{Header: tar.Header{Typeflag: tar.TypeDir, Name: "sub/deep", Mode: 0o755}},
+		{Typeflag: tar.TypeDir, Name: "sub/deep", Mode: 0o755},
 		{tar.Header{Name: "text", Mode: 0o640, PAXRecords: map[string]string{"SCHILY.xattr.user.colour": "blue"}}, []byte("a small file\n")},
 		{tar.Header{Name: "sub/large", Mode: 0o644}, large},
-		{Header: tar.Header{Name: "empty", Mode: 0o644}},
-		{Header: tar.Header{Typeflag: tar.TypeSymlink, Name: "link", Linkname: "sub/large"}},
-		{Header: tar.Header{Typeflag: tar.TypeLink, Name: "sub/hard", Linkname: "text"}},
+		{Name: "empty", Mode: 0o644},
+		{Typeflag: tar.TypeSymlink, Name: "link", Linkname: "sub/large"},
+		{Typeflag: tar.TypeLink, Name: "sub/hard", Linkname: "text"},
 	} {
 		f.Size = int64(len(f.content))
 		check(t, w.WriteHeader(&f.Header))

@@ -223,7 +223,7 @@ func TestLeaving_ANoticeEmptiesTheHost(t *testing.T) {
 	}
 	fails(t, spot.Server, 12, []string{"is leaving"}, "vm", "create", "late", "--image", "disk@old")
 	check(t, spot.Kill())
-	site := strings.Split(vmInfo(t, func(args ...string) string { return at(t, s, "a", args...) }, "web1").Host, "/")[0]
+	site, _, _ := strings.Cut(vmInfo(t, func(args ...string) string { return at(t, s, "a", args...) }, "web1").Host, "/")
 	console := attachConsole(t, s.Folder(site), "web1")
 	console.say("fill")
 	console.expect("@heard fill")

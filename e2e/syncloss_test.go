@@ -31,7 +31,7 @@ func TestSync_SurvivesAPowerLossAtBothHosts(t *testing.T) {
 	for _, site := range []string{owner, other} {
 		mountSmallDisk(t, "2G", sub(t, dir, site))
 	}
-	s, g := openSites(t, e2e.SitesOptions{Binary: program, Dir: dir}), &guarded{chain: chain{blocks: 2048}, name: "disk"}
+	s, g := openSites(t, e2e.SitesOptions{Binary: program, Dir: dir}), &guarded{blocks: 2048, name: "disk"}
 	at(t, s, owner, "volume", "create", g.name, "--size", "16M")
 	at(t, s, owner, "placement", "set", g.name, "--replicas", "a,b", "--mode", "sync", "--degrade-after", "never")
 	for round := range 6 {
@@ -73,7 +73,7 @@ func TestSync_GoesOnWithoutAQuorum(t *testing.T) {
 	s := openSites(t, e2e.SitesOptions{
 		Binary: program, Names: []string{"a1", "b1", "c1", "a2"}, SiteOf: func(host string) string { return host[:1] },
 	})
-	g := &guarded{chain: chain{blocks: 2048}, name: "disk"}
+	g := &guarded{blocks: 2048, name: "disk"}
 	at(t, s, "a1", "volume", "create", g.name, "--size", "16M")
 	at(t, s, "a1", "placement", "set", g.name, "--replicas", "a", "--mode", "sync")
 	waitVolume(t, s, "a1", g.name, func(w api.Where) bool { return w.IfLost != nil && w.IfLost.Host.Loss == api.LossUnflushed })
@@ -118,7 +118,7 @@ func TestRelease_SyncFlushesChangeOverDuringAnUpgrade(t *testing.T) {
 	t.Parallel()
 	m := newMachine(t, "flushes")
 	old, upgraded := m.install(t, releasedProgram(t, "46449f0"), "old"), m.install(t, program, "new")
-	c, g := found(t, m, old, "a1", "b1", "c1"), &guarded{chain: chain{blocks: 2048}, name: "disk"}
+	c, g := found(t, m, old, "a1", "b1", "c1"), &guarded{blocks: 2048, name: "disk"}
 	where := func(host string) *api.Where {
 		return decoded[api.Volume](t, c.run(t, host, "--json", "volume", "info", g.name)).Where
 	}

@@ -53,7 +53,7 @@ func (w *trial) expectPoints(v *ward, host string) {
 // undelete removes a ward with its disks, and brings it back. It has to have all writes, and to keep its promises.
 func (w *trial) undelete(v *ward) {
 	check(w.t, w.inspect(v, false))
-	req := api.Undelete{FromTrash: api.FromTrash{Kind: api.SubjectVolume, Name: v.name}}
+	req := api.Undelete{Kind: api.SubjectVolume, Name: v.name}
 	w.command("remove and undelete", v.name, func(ctx context.Context, c *api.Client) (err error) {
 		if v.isVM() {
 			req.Kind = api.SubjectVM

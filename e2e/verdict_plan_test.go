@@ -95,7 +95,7 @@ type drawer struct {
 }
 
 func drawTrial(seed uint64, f focus, rounds int) trialPlan {
-	d := &drawer{roster: roster{hosts: []string{"a1", "b1", "c1", "a2"}}, dice: rand.New(rand.NewPCG(seed, 0)), focus: f}
+	d := &drawer{hosts: []string{"a1", "b1", "c1", "a2"}, dice: rand.New(rand.NewPCG(seed, 0)), focus: f}
 	p := trialPlan{Seed: seed, History: f.bug == "" && seed%2 == 0}
 	switch n := d.dice.IntN(10); {
 	case n < 3 || f.bug != "":

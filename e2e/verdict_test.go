@@ -156,7 +156,7 @@ func runTrial(t *testing.T, seed uint64, f focus, rounds int, figures *tally) {
 	p := evidence.Plan(t, func() trialPlan { return drawTrial(seed, f, rounds) })
 	w := &trial{
 		t: t, ctx: t.Context(), plan: p, record: evidence.Of(t), focus: f, tally: figures, begun: time.Now(), folder: p.Default, askAt: "a1",
-		dir: t.TempDir(), roster: roster{hosts: p.Hosts, witness: p.Witness}, clients: map[string]*api.Client{}, mounts: map[string]string{},
+		dir: t.TempDir(), hosts: p.Hosts, witness: p.Witness, clients: map[string]*api.Client{}, mounts: map[string]string{},
 	}
 	w.start(p.RTT)
 	check(t, w.until("the folder has a default", func(ctx context.Context) error {

@@ -360,8 +360,7 @@ func (f *fetch) stream(ctx context.Context, source int, s Source) error {
 		}
 		v.Jump = shared{f, j}
 		err := v.Get(ctx, s, id, m)
-		var broken *stageError
-		if errors.As(err, &broken) {
+		if _, ok := errors.AsType[*stageError](err); ok {
 			return err
 		}
 		if wait := f.judge(source, failuresBefore, err); wait > 0 {

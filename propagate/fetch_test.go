@@ -171,7 +171,7 @@ func newFetchWorld(t *testing.T, seed uint64, sources int) *fetchWorld {
 			w.next[i] ^= byte(rng.Uint32())
 		}
 	}
-	w.stage = &safe{content: content{bytes: bytes.Clone(w.old)}}
+	w.stage = &safe{bytes: bytes.Clone(w.old)}
 	o := propagate.JumpOptions{RequestBlocks: 64, Root: root, To: scstore.Position{Fence: 1, Epoch: 9}, From: scstore.Position{Fence: 1, Epoch: 2}}
 	o.Volume[0] = 1
 	o.Window = scstore.Extent{Count: uint64((len(w.old)+spanBytes-1)/spanBytes) * propagate.SpanBlocks}

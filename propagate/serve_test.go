@@ -49,7 +49,7 @@ func TestServe_LearnsWhatAnswersWaitFor(t *testing.T) {
 		for i := range len(text) / 8 { // of 4096 words
 			binary.BigEndian.PutUint64(text[i*8:], rand.New(rand.NewPCG(rng.Uint64N(4096), 2)).Uint64())
 		}
-		disk := &slowReader{content: content{bytes: text}}
+		disk := &slowReader{bytes: text}
 		m := wire.BlocksRequest{Volume: scstore.VolumeID{1}, Position: scstore.Position{Fence: 1, Epoch: 1}, Extents: []scstore.Extent{{Count: propagate.SpanBlocks}}}
 		lib := &oneVolume{disk}
 		var link propagate.Link

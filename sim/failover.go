@@ -103,7 +103,7 @@ func (w *World) protection() meta.Protect {
 	if w.streams() && w.maxLossMs == 0 && w.one(4) { // Flushes then go on without a majority.
 		p.Failover, timing.LeaseMs = meta.FailoverManual, 0
 	}
-	return meta.Protect{SetPlacement: meta.SetPlacement{ID: w.guarded, Placement: p}, Timing: timing}
+	return meta.Protect{ID: w.guarded, Placement: p, Timing: timing}
 }
 
 // congest stops the copies of the guarded volume for some seconds, while the log goes on.

@@ -190,7 +190,7 @@ func (h *host) copyOf(id scstore.VolumeID) *replica {
 			return c
 		}
 	}
-	c := &replica{id: id, Facts: core.Facts{ID: id}}
+	c := &replica{id: id, ID: id}
 	h.forgetMemory(c)
 	h.copies = append(h.copies, c)
 	return c

@@ -397,7 +397,7 @@ func (h *host) verify(c *replica, j *jump) {
 		if c.jump == j {
 			c.jump = nil
 			h.w.count.JumpsDone++
-			v := version{at: j.to, image: image{data: c.staged.content}}
+			v := version{at: j.to, data: c.staged.content}
 			c.staged = nil
 			h.w.say("%s has %x@%s", h.disk, c.id[0], v.at)
 			h.install(c, v)

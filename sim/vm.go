@@ -80,7 +80,7 @@ func (w *World) disturbVM(h *host) {
 	case 4:
 		if h.guest != nil {
 			w.say("the VM's process at %s is killed", h.disk)
-			h.guest = &guest{Process: vmm.Process{Run: h.guest.Run}}
+			h.guest = &guest{Run: h.guest.Run}
 		}
 	case 5:
 		if h.guest != nil && h.guest.Phase == vmm.Running {
@@ -124,7 +124,7 @@ func (h *host) doVM(vm *meta.PlacedVM, step vmm.Step) {
 	case vmm.Nothing:
 		return
 	case vmm.Start:
-		h.startVM(&guest{Process: vmm.Process{Phase: vmm.Running, Run: vm.Run}}, func() {})
+		h.startVM(&guest{Phase: vmm.Running, Run: vm.Run}, func() {})
 	case vmm.Kill:
 		h.guest = nil
 	case vmm.Continue:
@@ -203,7 +203,7 @@ func (h *host) expectVM(m *migration) {
 	if h.starting || h.guest != nil || h.witness || vm.Disk != m.at.disk || vm.Run != m.run || vm.Wanted != meta.VMMigrating {
 		return
 	}
-	h.startVM(&guest{Process: vmm.Process{Phase: vmm.Held, Run: m.run}, from: m}, func() {
+	h.startVM(&guest{Phase: vmm.Held, Run: m.run, from: m}, func() {
 		h.w.send(h, m.at, func() { m.waits = true })
 	})
 }

@@ -155,7 +155,8 @@ func (w *world) sides() (from, to *host) {
 // intent begins a move of the disks.
 func (w *world) intent(from, to *host) bool {
 	w.moves++
-	return w.apply(meta.Intent{Move: meta.Move{ID: meta.HandOffID{w.moves}, From: from.disk, To: to.disk, Volumes: volumes, LeaseMs: 1000}}).Code == meta.CodeOK
+	return w.apply(meta.Intent{ID: meta.HandOffID{w.moves}, From: from.disk, To: to.disk, Volumes: volumes,
+		LeaseMs: 1000}).Code == meta.CodeOK
 }
 
 // decide ends a move.
@@ -367,7 +368,7 @@ func TestNext_Steps(t *testing.T) {
 		{"it has arrived, or was taken back", meta.VMRunning, 2, phase(vmm.Held), true, true, vmm.Continue},
 		{"it went back", meta.VMRunning, 2, phase(vmm.Held), false, false, vmm.Kill},
 	} {
-		vm := meta.PlacedVM{VM: meta.VM{Wanted: c.wanted, Run: 2, Report: meta.VMReport{Run: c.said, State: meta.VMRunning}}}
+		vm := meta.PlacedVM{Wanted: c.wanted, Run: 2, Report: meta.VMReport{Run: c.said, State: meta.VMRunning}}
 		if got := vmm.Next(&vm, c.here, c.moved, c.process); got != c.want {
 			t.Errorf("%s: got %v, want %v", c.what, got, c.want)
 		}

@@ -22,7 +22,8 @@ func evacuated() *vmm.Cluster {
 	c.Hosts[5].State = meta.HostRemoved
 	vm := func(name, host string, wanted meta.RunState, memory int64) {
 		id := scstore.VolumeID{byte(len(c.VMs) + 1)}
-		c.VMs = append(c.VMs, meta.PlacedVM{Disk: meta.HostID(host), VM: meta.VM{Name: name, Wanted: wanted, MemoryBytes: memory, Disks: []meta.VMDisk{{Volume: id}}}})
+		c.VMs = append(c.VMs, meta.PlacedVM{Disk: meta.HostID(host), Name: name, Wanted: wanted, MemoryBytes: memory,
+			Disks: []meta.VMDisk{{Volume: id}}})
 	}
 	vm("elsewhere", "c1", meta.VMRunning, 3)
 	vm("one", "b1", meta.VMRunning, 4)

@@ -27,7 +27,7 @@ func TestWayOf_AGuestIsNeverShutDownUnasked(t *testing.T) {
 		{"moving", meta.VMMoving, running, false, vmm.Wait, vmm.Wait},
 		{"its disks move", meta.VMRunning, running, true, vmm.Wait, vmm.Wait},
 	} {
-		vm := &meta.PlacedVM{VM: meta.VM{Wanted: c.wanted, Run: 2, Report: c.report}, Moving: c.moving}
+		vm := &meta.PlacedVM{Wanted: c.wanted, Run: 2, Report: c.report, Moving: c.moving}
 		if live, cold := vmm.WayOf(vm, false), vmm.WayOf(vm, true); live != c.live || cold != c.cold {
 			t.Errorf("%s: got %d, and %d with a shutdown; want %d and %d", c.what, live, cold, c.live, c.cold)
 		}

@@ -8,7 +8,7 @@ import (
 )
 
 func put(key string, version uint64, value string) annex.Put {
-	return annex.Put{Entry: annex.Entry{Key: key, Version: version, Value: value}}
+	return annex.Put{Key: key, Version: version, Value: value}
 }
 
 func annexState(t testing.TB) *meta.State {

@@ -143,7 +143,7 @@ func (c *chaos) move(id scstore.VolumeID) meta.Op {
 	moves := c.s.Moves()
 	if len(moves) == 0 || c.pick(3) == 0 {
 		r, _ := c.s.Get(id)
-		o := meta.Intent{Move: meta.Move{ID: moveID(c.fresh()), From: r.Holder, To: c.disk(), Volumes: []scstore.VolumeID{id}, LeaseMs: 4_000}}
+		o := meta.Intent{ID: moveID(c.fresh()), From: r.Holder, To: c.disk(), Volumes: []scstore.VolumeID{id}, LeaseMs: 4_000}
 		return o
 	}
 	m := moves[c.pick(len(moves))]

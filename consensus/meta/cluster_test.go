@@ -18,17 +18,17 @@ func addHost(disk meta.DiskID, name string, site meta.SiteID) meta.AddHost {
 func namespace(t *testing.T) *meta.State {
 	t.Helper()
 	s := meta.NewGroup(meta.GroupNamespace)
-	apply(t, s, meta.SetCluster{Cluster: meta.Cluster{ID: meta.ClusterID{1}, Incarnation: 1}}, meta.CodeOK)
-	apply(t, s, meta.SetSite{Site: meta.Site{Name: siteA}}, meta.CodeOK)
+	apply(t, s, meta.SetCluster{ID: meta.ClusterID{1}, Incarnation: 1}, meta.CodeOK)
+	apply(t, s, meta.SetSite{Name: siteA}, meta.CodeOK)
 	apply(t, s, addHost(diskA, "alpha", siteA), meta.CodeOK)
 	return s
 }
 
 func TestCluster_IncarnationOnlyRises(t *testing.T) {
 	s := namespace(t)
-	apply(t, s, meta.SetCluster{Cluster: meta.Cluster{ID: meta.ClusterID{2}, Incarnation: 2}}, meta.CodeOtherCluster)
-	apply(t, s, meta.SetCluster{Cluster: meta.Cluster{ID: meta.ClusterID{1}, Incarnation: 3}}, meta.CodeOK)
-	apply(t, s, meta.SetCluster{Cluster: meta.Cluster{ID: meta.ClusterID{1}, Incarnation: 2}}, meta.CodeOtherCluster)
+	apply(t, s, meta.SetCluster{ID: meta.ClusterID{2}, Incarnation: 2}, meta.CodeOtherCluster)
+	apply(t, s, meta.SetCluster{ID: meta.ClusterID{1}, Incarnation: 3}, meta.CodeOK)
+	apply(t, s, meta.SetCluster{ID: meta.ClusterID{1}, Incarnation: 2}, meta.CodeOtherCluster)
 	if got := s.Cluster(); got.Incarnation != 3 {
 		t.Errorf("cluster: %+v", got)
 	}
@@ -37,8 +37,8 @@ func TestCluster_IncarnationOnlyRises(t *testing.T) {
 func TestSites_AreOfHostsAndVotersAreTheirHosts(t *testing.T) {
 	s := namespace(t)
 	apply(t, s, addHost(diskB, "beta", siteB), meta.CodeNoSite)
-	apply(t, s, meta.SetSite{Site: meta.Site{Name: siteB, Voters: []meta.DiskID{diskA}}}, meta.CodeNoHost)
-	apply(t, s, meta.SetSite{Site: meta.Site{Name: siteA, Voters: []meta.DiskID{diskA}}}, meta.CodeOK)
+	apply(t, s, meta.SetSite{Name: siteB, Voters: []meta.DiskID{diskA}}, meta.CodeNoHost)
+	apply(t, s, meta.SetSite{Name: siteA, Voters: []meta.DiskID{diskA}}, meta.CodeOK)
 	apply(t, s, meta.RemoveSite{Name: siteA}, meta.CodeSiteInUse)
 	apply(t, s, meta.RemoveDisk{Disk: diskA}, meta.CodeOK)
 	if got := s.Sites(); len(got) != 1 || len(got[0].Voters) != 0 {
@@ -146,7 +146,7 @@ func TestScope_ACommandOfAnotherKindOfGroupIsRefused(t *testing.T) {
 	names, volumes := namespace(t), volumeGroup(t)
 	apply(t, names, volume(9), meta.CodeWrongGroup)
 	apply(t, volumes, makeFile(1, "a"), meta.CodeWrongGroup)
-	apply(t, volumes, meta.SetSite{Site: meta.Site{Name: siteA}}, meta.CodeWrongGroup)
+	apply(t, volumes, meta.SetSite{Name: siteA}, meta.CodeWrongGroup)
 	apply(t, names, meta.Batch{Ops: []meta.Op{commit(1, 1, pos(0, 0), 1)}}, meta.CodeWrongGroup)
 }
 

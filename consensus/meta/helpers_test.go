@@ -118,7 +118,7 @@ func acked(t testing.TB, s *meta.State, disk meta.DiskID, seq uint64, at scstore
 func moveID(n byte) meta.HandOffID { return meta.HandOffID{0: 0xa0, 15: n} }
 
 func intent(n byte, from, to meta.DiskID, volumes ...byte) meta.Intent {
-	o := meta.Intent{Move: meta.Move{ID: moveID(n), From: from, To: to, LeaseMs: 60_000}}
+	o := meta.Intent{ID: moveID(n), From: from, To: to, LeaseMs: 60_000}
 	for _, v := range volumes {
 		o.Volumes = append(o.Volumes, volumeID(v))
 	}
@@ -152,5 +152,5 @@ func head(t *testing.T, s *meta.State, n byte) scstore.Position {
 
 // passed is the leader's entry once the lease of a move has passed.
 func passed(m meta.Move) meta.Expire {
-	return meta.Expire{Lapses: []meta.Lapse{{Lease: meta.Lease{Kind: meta.LeaseMove, Move: m.ID, Renewal: m.Renewal}}}}
+	return meta.Expire{Lapses: []meta.Lapse{{Kind: meta.LeaseMove, Move: m.ID, Renewal: m.Renewal}}}
 }

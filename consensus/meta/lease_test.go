@@ -62,7 +62,7 @@ func TestLeaseTimer_ANewLeaderMeasuresWhatTheOldOneNoted(t *testing.T) {
 }
 
 func TestExpire_BoundsWhatItNames(t *testing.T) {
-	lapse := meta.Lapse{Lease: meta.Lease{Kind: meta.LeaseMove, Move: moveID(1), Renewal: 1}}
+	lapse := meta.Lapse{Kind: meta.LeaseMove, Move: moveID(1), Renewal: 1}
 	many := meta.Expire{}
 	for range meta.MaxLapses + 1 {
 		many.Lapses = append(many.Lapses, lapse)

@@ -40,7 +40,7 @@ func (s *State) Inherited(vm *VM) (ops []Op) {
 	for _, id := range append([]scstore.VolumeID{vm.Disks[0].Volume}, vm.Volumes()...) {
 		if len(now) == 0 || id != now[0].ID {
 			p, _ := s.PlacementOf(id)
-			protect := Protect{SetPlacement: SetPlacement{ID: id, Placement: p}, Timing: s.ProtectionOf(id).Timing}
+			protect := Protect{ID: id, Placement: p, Timing: s.ProtectionOf(id).Timing}
 			now = append(now, PlaceVolume{Protect: protect, Terms: s.TermsOf(id)})
 		}
 	}

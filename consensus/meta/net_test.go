@@ -50,7 +50,7 @@ func networksState(t testing.TB) *meta.State {
 		createNetwork("blue", "10.20.0.0/24"), meta.CreateNetwork{Name: "red", Subnet: netip.MustParsePrefix("10.21.0.0/16"), MTU: 1350, Kernel: true},
 		meta.AttachPort{Network: "blue", Name: "web1", Place: device(diskA, "")}, meta.AttachPort{Network: "blue", Name: "db", Place: device(diskB, "tenant")},
 		meta.AttachPort{Network: "blue", Name: "vm", Place: socket(3)},
-		meta.Expose{Exposed: meta.Exposed{Listen: 8080, Network: "blue", Port: "web1", Target: 80, Proxy: true}},
+		meta.Expose{Listen: 8080, Network: "blue", Port: "web1", Target: 80, Proxy: true},
 	)
 }
 
@@ -130,7 +130,7 @@ func TestPorts_OfMachinesNameADiskAndNoHost(t *testing.T) {
 	apply(t, s, attach, meta.CodePortElsewhere)
 	gateway := meta.AttachPort{Network: "red", Name: "gateway", Place: meta.Place{Kind: meta.PortGateway, Host: diskA}}
 	apply(t, s, gateway, meta.CodeOK)
-	apply(t, s, meta.Expose{Exposed: meta.Exposed{Listen: 1, Network: "red", Port: "gateway", Target: 1}}, meta.CodeNoPort)
+	apply(t, s, meta.Expose{Listen: 1, Network: "red", Port: "gateway", Target: 1}, meta.CodeNoPort)
 	apply(t, s, meta.RemoveNetwork{Name: "red"}, meta.CodeOK) // it has no other port
 	for _, place := range []meta.Place{{}, {Kind: meta.PortSocket}, {Kind: meta.PortSocket, Volume: volumeID(3), Group: 1}, {Kind: meta.PortSocket, Volume: volumeID(3), Group: 2, Host: diskA}, {Kind: meta.PortGateway, Host: diskA, Netns: "x"}, {Kind: 9, Host: diskA}} {
 		attach.Place = place
@@ -291,5 +291,6 @@ func TestNetworks_AgreeWithAModel(t *testing.T) {
 
 // networksHosts is a namespace with two hosts and no network.
 func networksHosts(t testing.TB) *meta.State {
-	return made(t, meta.NewGroup(meta.GroupNamespace), meta.SetSite{Site: meta.Site{Name: siteA}}, addHost(diskA, "alpha", siteA), addHost(diskB, "beta", siteA))
+	return made(t, meta.NewGroup(meta.GroupNamespace), meta.SetSite{Name: siteA}, addHost(diskA, "alpha", siteA),
+		addHost(diskB, "beta", siteA))
 }

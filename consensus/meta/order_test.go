@@ -96,7 +96,7 @@ var (
 )
 
 func expose(listen uint16) meta.Expose {
-	return meta.Expose{Exposed: meta.Exposed{Listen: listen, Network: "blue", Port: "web1", Target: 80}}
+	return meta.Expose{Listen: listen, Network: "blue", Port: "web1", Target: 80}
 }
 
 // leaving is the record of a volume on its way from group 3 to group 2.

@@ -16,7 +16,7 @@ import (
 // pastOps has one operation of each kind that meta.LevelHistory adds.
 var pastOps = map[string]meta.Op{
 	"add_point": meta.AddPoint{
-		Volumes: []meta.PointPart{{Sealed: meta.Sealed{ID: volumeID(1), Fence: 2, Position: pos(1, 3)}, ChangedBytes: 8192}},
+		Volumes: []meta.PointPart{{ID: volumeID(1), Fence: 2, Position: pos(1, 3), ChangedBytes: 8192}},
 		AtMs:    1_800_000_000_000, StepMs: 1000, Why: meta.PointTimed, Machine: "machine",
 	},
 	"add_drill_point": meta.AddDrillPoint{Volumes: []scstore.VolumeID{volumeID(2), volumeID(1)}, Disk: diskB, AtMs: 7, Machine: "machine"},
@@ -38,7 +38,7 @@ func pointOf(s *meta.State, atMs int64, volumes ...byte) meta.AddPoint {
 	o := meta.AddPoint{AtMs: atMs, StepMs: 1000, Why: meta.PointTimed, Machine: fmt.Sprint("hardware ", atMs/4)}
 	for _, n := range volumes {
 		r := record(s, n)
-		o.Volumes = append(o.Volumes, meta.PointPart{Sealed: meta.Sealed{ID: volumeID(n), Fence: r.Fence, Position: r.Head}, ChangedBytes: 4096})
+		o.Volumes = append(o.Volumes, meta.PointPart{ID: volumeID(n), Fence: r.Fence, Position: r.Head, ChangedBytes: 4096})
 	}
 	return o
 }
@@ -73,7 +73,7 @@ func TestPast_ACloneKeepsThePositionOfADroppedPoint(t *testing.T) {
 		t.Errorf("the next point is %+v, want that at 4 with the changes of three", next)
 	}
 	apply(t, s, pastOps["put_in_trash"], meta.CodeInUse)
-	made(t, s, meta.PutInTrash{ID: clone.ID, Removal: meta.Removal{AtMs: 1, UntilMs: 2}}, pastOps["put_in_trash"])
+	made(t, s, meta.PutInTrash{ID: clone.ID, AtMs: 1, UntilMs: 2}, pastOps["put_in_trash"])
 	apply(t, s, meta.Remove{ID: clone.ID}, meta.CodeInUse)
 	apply(t, s, meta.Purge{ID: clone.ID, AtMs: 2}, meta.CodeStale)
 	apply(t, s, pastOps["purge"], meta.CodeInUse)
@@ -102,7 +102,7 @@ func (c *chaos) past() meta.Op {
 	case 1:
 		return meta.AddDrillPoint{Volumes: c.s.Together(id), Disk: c.disk(), AtMs: atMs}
 	case 2:
-		return meta.PutInTrash{ID: id, Removal: meta.Removal{AtMs: atMs, UntilMs: int64(c.pick(4)), Kept: c.pick(2) == 0}}
+		return meta.PutInTrash{ID: id, AtMs: atMs, UntilMs: int64(c.pick(4)), Kept: c.pick(2) == 0}
 	case 3, 4:
 		return meta.TakeFromTrash{ID: id, AtMs: removal.AtMs}
 	case 5:

@@ -27,7 +27,7 @@ func (c *chaos) promise() meta.Op {
 	case 5, 6, 7:
 		return momentOf(c.s, c.together(n)...)
 	case 8:
-		return []meta.Op{meta.MarkAway{Disk: d, Away: c.pick(3) == 0}, meta.Maintain{Disk: d, Maintenance: meta.Maintenance{ForMs: int64(c.pick(2)) * 3000}}}[c.pick(2)]
+		return []meta.Op{meta.MarkAway{Disk: d, Away: c.pick(3) == 0}, meta.Maintain{Disk: d, ForMs: int64(c.pick(2)) * 3000}}[c.pick(2)]
 	case 9:
 		return meta.AcceptLease{ID: volumeID(n), Fence: r.Fence, Revision: c.s.ProtectionOf(r.ID).Revision}
 	case 10:
@@ -95,7 +95,7 @@ func (c *chaos) succession(n byte, to meta.DiskID) meta.Op {
 		if sibling := record(c.s, c.together(n)[0]); sibling.Holder != "" {
 			to = sibling.Holder
 		}
-		return meta.Succeed{Promote: meta.Promote{ID: r.ID, Fence: r.Fence, Position: c.at(r.ID), Holder: to}}
+		return meta.Succeed{ID: r.ID, Fence: r.Fence, Position: c.at(r.ID), Holder: to}
 	case len(moves) > 0:
 		o := meta.HandOff{ID: moves[0].ID, To: moves[0].To}
 		for _, id := range moves[0].Volumes {
@@ -104,7 +104,7 @@ func (c *chaos) succession(n byte, to meta.DiskID) meta.Op {
 		}
 		return o
 	}
-	return meta.TakeOverIf{TakeOver: meta.TakeOver{ID: r.ID, Fence: r.Fence, N: c.s.Session(r.Holder)}, Words: c.s.DigestWords(r.ID)}
+	return meta.TakeOverIf{ID: r.ID, Fence: r.Fence, N: c.s.Session(r.Holder), Words: c.s.DigestWords(r.ID)}
 }
 
 // pledges is a second record of what a state has promised.

@@ -29,7 +29,7 @@ func withTerms(o meta.PlaceVolume, terms meta.PlacementTerms) meta.PlaceVolume {
 }
 
 func setting(n byte, tag settings.Tag, value string) meta.SetSetting {
-	return meta.SetSetting{Of: volumeID(n), Field: meta.Setting{Tag: tag, Value: value}}
+	return meta.SetSetting{Of: volumeID(n), Tag: tag, Value: value}
 }
 
 // promiseOps has one operation of each kind.
@@ -225,8 +225,8 @@ func TestPlace_ADefaultYieldsToAPlacementOfItsOwn(t *testing.T) {
 		t.Errorf("%d volumes are undecided, and the terms are %+v", s.CountUndecided(), s.TermsOf(volumeID(1)))
 	}
 	apply(t, made(t, s, protect(1, 5000)), inherited, meta.CodeStale)
-	none := meta.PlaceVolume{Terms: meta.PlacementTerms{Copies: 1}}
-	none.ID = volumeID(1)
+	none := meta.PlaceVolume{Terms: meta.PlacementTerms{Copies: 1},
+		ID: volumeID(1)}
 	apply(t, made(t, s, none), inherited, meta.CodeStale)
 	if s = reopen(t, s); s.CountUndecided()+len(s.Promised()) != 0 || s.ProtectionOf(none.ID).LeaseMs != 0 {
 		t.Errorf("with one copy: %d undecided, %v promised, %+v", s.CountUndecided(), s.Promised(), s.ProtectionOf(none.ID))
@@ -370,7 +370,7 @@ func TestBoundLag_EndsWithWhatItIsAbout(t *testing.T) {
 
 func TestMaintain_SuspendsTakeoversUntilItsLeaseEnds(t *testing.T) {
 	s := made(t, promisesGroup(t), automatic(1, meta.ModeSync, siteB))
-	made(t, s, accept(s, 1), promiseOps["maintain"], meta.Maintain{Disk: diskB, Maintenance: meta.Maintenance{ForMs: 3_600_000}})
+	made(t, s, accept(s, 1), promiseOps["maintain"], meta.Maintain{Disk: diskB, ForMs: 3_600_000})
 	var timer meta.LeaseTimer
 	timer.Due(s, 1, 0)
 	late := meta.Expire{Lapses: timer.Due(s, 1, 10*time.Minute)}
@@ -385,7 +385,7 @@ func TestMaintain_SuspendsTakeoversUntilItsLeaseEnds(t *testing.T) {
 }
 
 func TestSettings_OfAVMEndWithItsName(t *testing.T) {
-	set := meta.SetSetting{Of: meta.SettingsOfVM("prod/web1"), Field: meta.Setting{Tag: meta.TagLimit, Value: "a"}}
+	set := meta.SetSetting{Of: meta.SettingsOfVM("prod/web1"), Tag: meta.TagLimit, Value: "a"}
 	s := reopen(t, made(t, vmNames(t), meta.SetLevel{Level: meta.LevelPromises}, set))
 	if got := s.Settings().Machines(); len(got) != 1 || got[set.Of] != "prod/web1" {
 		t.Errorf("the VMs with settings: %v", got)

@@ -10,7 +10,7 @@ import (
 
 func protect(n byte, leaseMs int64) meta.Protect {
 	p := meta.Placement{Sites: []meta.SiteID{siteA, siteB}, Mode: meta.ModeSync, Failover: meta.FailoverAuto}
-	return meta.Protect{SetPlacement: meta.SetPlacement{ID: volumeID(n), Placement: p}, Timing: meta.Timing{DegradeMs: 5000, LeaseMs: leaseMs}}
+	return meta.Protect{ID: volumeID(n), Placement: p, Timing: meta.Timing{DegradeMs: 5000, LeaseMs: leaseMs}}
 }
 
 func accept(s *meta.State, n byte) meta.AcceptLease {
@@ -22,7 +22,8 @@ func takeOver(s *meta.State, n byte) meta.TakeOver {
 }
 
 func succeed(n byte) meta.Succeed {
-	return meta.Succeed{Promote: meta.Promote{ID: volumeID(n), Fence: 2, Position: pos(1, 1), Holder: diskB}, Lossless: true, RenewedAtMs: 1, LapsedAtMs: 2, TakenAtMs: 3}
+	return meta.Succeed{ID: volumeID(n), Fence: 2, Position: pos(1, 1), Holder: diskB, Lossless: true, RenewedAtMs: 1, LapsedAtMs: 2,
+		TakenAtMs: 3}
 }
 
 // protectionOps has one operation of each kind.

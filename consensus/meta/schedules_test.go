@@ -10,9 +10,9 @@ import (
 )
 
 func decision(open bool, cause schedules.Cause, failure string, restMs int64) schedules.Decide {
-	return schedules.Decide{RestMs: restMs, Decision: schedules.Decision{
-		Host: diskA, By: "ann", AtMs: 5, Cause: cause, Reason: "why", Moves: []schedules.Move{{Machine: "prod/web1", From: diskA, To: diskB}}, Open: open, Error: failure,
-	}}
+	return schedules.Decide{RestMs: restMs,
+		Host: diskA, By: "ann", AtMs: 5, Cause: cause, Reason: "why",
+		Moves: []schedules.Move{{Machine: "prod/web1", From: diskA, To: diskB}}, Open: open, Error: failure}
 }
 
 // scheduleOps has one operation of each kind.
@@ -30,7 +30,7 @@ var scheduleOps = map[string]meta.Op{
 
 func schedulesState(t testing.TB) *meta.State {
 	o := scheduleOps
-	return made(t, meta.NewGroup(meta.GroupNamespace), meta.SetLevel{Level: meta.LevelSchedule}, meta.SetSite{Site: meta.Site{Name: siteB}},
+	return made(t, meta.NewGroup(meta.GroupNamespace), meta.SetLevel{Level: meta.LevelSchedule}, meta.SetSite{Name: siteB},
 		meta.AddHost{Disk: diskB, Name: "b1", Site: siteB}, o["set_policy"], o["set_prices"], o["decide"], o["conclude"], o["set_spot"], o["mark_host"])
 }
 
@@ -67,8 +67,8 @@ func TestSchedules_FailuresOutliveTheRestUntilAMoveSucceeds(t *testing.T) {
 }
 
 func TestSchedules_FoldersConfineAndMachinesOverride(t *testing.T) {
-	s := made(t, schedulesState(t), schedules.SetPolicy{Policy: schedules.Policy{Name: "/", Priority: 1, Near: []string{"prod/web1"}}},
-		schedules.SetPolicy{Policy: schedules.Policy{Name: "prod/", Mode: schedules.Off, Sites: []meta.SiteID{siteB, "z"}}})
+	s := made(t, schedulesState(t), schedules.SetPolicy{Name: "/", Priority: 1, Near: []string{"prod/web1"}},
+		schedules.SetPolicy{Name: "prod/", Mode: schedules.Off, Sites: []meta.SiteID{siteB, "z"}})
 	own, other := s.Schedules().Rules("prod/web1"), s.Schedules().Rules("production")
 	if own.Mode != schedules.Auto || own.Priority != 9 || !slices.Equal(own.Sites, []meta.SiteID{siteB}) || !slices.Equal(own.Near, []string{"db"}) {
 		t.Errorf("in the folder: %+v", own)
@@ -81,7 +81,7 @@ func TestSchedules_FoldersConfineAndMachinesOverride(t *testing.T) {
 func TestSchedules_AMachineTakesItsRulesAlong(t *testing.T) {
 	s := schedulesState(t)
 	for _, name := range []string{"db", "prod/web1"} {
-		made(t, s, meta.NameVM{VMName: meta.VMName{Name: name, ID: vmID(1), Group: meta.FirstVolumes}}, meta.UnnameVM{Name: name, ID: vmID(1)})
+		made(t, s, meta.NameVM{Name: name, ID: vmID(1), Group: meta.FirstVolumes}, meta.UnnameVM{Name: name, ID: vmID(1)})
 		if p := s.Schedules().Policy("prod/web1"); len(p.Near) > 0 || p.IsZero() != (name == "prod/web1") {
 			t.Errorf("without %s: %+v", name, p)
 		}
@@ -89,7 +89,8 @@ func TestSchedules_AMachineTakesItsRulesAlong(t *testing.T) {
 }
 
 func TestSchedules_AVoterCannotBeTaken(t *testing.T) {
-	s := made(t, schedulesState(t), meta.AddHost{Disk: diskA, Name: "a1", Site: siteB}, meta.SetSite{Site: meta.Site{Name: siteB, Voters: []meta.DiskID{diskA}}})
+	s := made(t, schedulesState(t), meta.AddHost{Disk: diskA, Name: "a1", Site: siteB},
+		meta.SetSite{Name: siteB, Voters: []meta.DiskID{diskA}})
 	apply(t, s, meta.SetSpot{Disk: diskA}, meta.CodeVoter)
 	if h, _ := reopen(t, s).Host(diskB); !h.Spot || h.Mark.Kind != meta.MarkLeaving {
 		t.Errorf("after a restart: %+v", h)

@@ -18,7 +18,7 @@ func joinOf(s *meta.State, d meta.DiskID) meta.JoinMember {
 func adoptionOf(s *meta.State, d meta.DiskID) meta.Adopt {
 	r := record(s, 1)
 	promote := meta.Promote{ID: r.ID, Fence: r.Fence, Position: r.Head, Holder: d}
-	return meta.Adopt{Succeed: meta.Succeed{Promote: promote}, From: d, Members: []meta.DiskID{diskB, diskC}}
+	return meta.Adopt{Promote: promote, From: d, Members: []meta.DiskID{diskB, diskC}}
 }
 
 // restart lets a disk report the head of volume 1 in its next start.

@@ -90,13 +90,13 @@ var subjects = []struct {
 		return volumes.Protections{State: &s.volumeState}
 	}},
 	{ops: accounts.ParentOps, scope: subject.ScopeNames, level: LevelOrigins, init: func(s *State) subject.Part {
-		return accounts.Parents{Subject: accounts.Subject{State: &s.accounts}}
+		return accounts.Parents{State: &s.accounts}
 	}},
 	{ops: members.VoterOps, scope: subject.ScopeNames, level: LevelVoters, init: func(s *State) subject.Part {
 		return members.Voters{State: &s.memberState}
 	}},
 	{ops: accounts.ScopeOps, scope: subject.ScopeNames, level: LevelScopes, init: func(s *State) subject.Part {
-		return accounts.Scopes{Subject: accounts.Subject{State: &s.accounts}}
+		return accounts.Scopes{State: &s.accounts}
 	}},
 	{ops: volumes.OriginOps, scope: subject.ScopeVolumes, level: LevelClones, init: func(s *State) subject.Part {
 		return volumes.OriginNames{State: &s.volumeState}
@@ -108,7 +108,7 @@ var subjects = []struct {
 		return settings.Init(&s.settings, &s.nameState, &s.machineState)
 	}},
 	{ops: accounts.SnapshotOps, scope: subject.ScopeNames, level: LevelPromises, init: func(s *State) subject.Part {
-		return accounts.SnapshotQuotas{Subject: accounts.Subject{State: &s.accounts}}
+		return accounts.SnapshotQuotas{State: &s.accounts}
 	}},
 	{ops: volumes.PastOps, scope: subject.ScopeVolumes, level: LevelHistory, init: func(s *State) subject.Part {
 		return volumes.Pasts{State: &s.volumeState}

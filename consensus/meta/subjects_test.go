@@ -8,7 +8,7 @@ import (
 )
 
 func TestSubjects_OneOfALevelIsAbsentBelowIt(t *testing.T) {
-	name := meta.NameVM{VMName: meta.VMName{Name: "web1", ID: vmID(1), Group: meta.FirstVolumes}}
+	name := meta.NameVM{Name: "web1", ID: vmID(1), Group: meta.FirstVolumes}
 	below := made(t, meta.NewGroup(meta.GroupNamespace), meta.SetLevel{Level: meta.MaxLevel})
 	with := len(below.AppendTo(nil))
 

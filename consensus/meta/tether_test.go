@@ -17,7 +17,7 @@ func TestTether_NothingIsKeptThatNobodyHolds(t *testing.T) {
 	apply(t, s, meta.CreateVolume{ID: id, SizeBytes: 8 * scstore.BlockSize}, meta.CodeOK)
 	apply(t, s, meta.OpenFence{ID: id, Holder: "a"}, meta.CodeOK)
 	apply(t, s, meta.CommitEpoch{ID: id, Fence: 1, Epoch: 1}, meta.CodeOK)
-	apply(t, s, meta.Intent{Move: meta.Move{ID: h, From: "a", To: "b", Volumes: []scstore.VolumeID{id}, LeaseMs: 9}}, meta.CodeOK)
+	apply(t, s, meta.Intent{ID: h, From: "a", To: "b", Volumes: []scstore.VolumeID{id}, LeaseMs: 9}, meta.CodeOK)
 	apply(t, s, meta.HandOff{ID: h, To: "b", Volumes: []meta.Handed{{ID: id, Fence: 1, Parent: pos(1, 1), Final: pos(1, 2)}}}, meta.CodeOK)
 	apply(t, s, meta.CommitEpoch{ID: id, Fence: 2, Parent: pos(1, 2), Epoch: 3}, meta.CodeOK)
 

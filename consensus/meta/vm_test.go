@@ -64,7 +64,7 @@ func vmState(t testing.TB) *meta.State {
 
 // vmNames is a namespace with the name of a VM.
 func vmNames(t testing.TB) *meta.State {
-	return made(t, meta.NewGroup(meta.GroupNamespace), meta.NameVM{VMName: meta.VMName{Name: "prod/web1", ID: vmID(1), Group: 2}})
+	return made(t, meta.NewGroup(meta.GroupNamespace), meta.NameVM{Name: "prod/web1", ID: vmID(1), Group: 2})
 }
 
 // wantVM checks where a VM is and what it should do.
@@ -208,7 +208,7 @@ func TestVM_NamesAreUnique(t *testing.T) {
 	s := meta.NewGroup(meta.GroupNamespace)
 	first := meta.VMName{Name: "prod/web1", ID: vmID(1), Group: 2}
 	made(t, s, meta.NameVM{VMName: first}, meta.NameVM{VMName: first}, makeFolder(2, "prod"))
-	if r := apply(t, s, meta.NameVM{VMName: meta.VMName{Name: "prod/web1", ID: vmID(2), Group: 3}}, meta.CodeNameTaken); !errors.Is(r.Err(), scstore.ErrExists) {
+	if r := apply(t, s, meta.NameVM{Name: "prod/web1", ID: vmID(2), Group: 3}, meta.CodeNameTaken); !errors.Is(r.Err(), scstore.ErrExists) {
 		t.Errorf("a name in use: %v", r.Err())
 	}
 	made(t, s, meta.UnnameVM{Name: "prod/web1", ID: vmID(2)})

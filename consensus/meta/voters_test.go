@@ -8,7 +8,7 @@ import (
 )
 
 func TestRenewReplica_HappensOnceAndKeepsTheFirstSite(t *testing.T) {
-	s := made(t, meta.NewGroup(meta.GroupNamespace), meta.SetSite{Site: meta.Site{Name: siteA}}, meta.SetSite{Site: meta.Site{Name: siteB}},
+	s := made(t, meta.NewGroup(meta.GroupNamespace), meta.SetSite{Name: siteA}, meta.SetSite{Name: siteB},
 		meta.AddHost{Disk: diskA, Name: "a1", Site: siteA}, meta.AddHost{Disk: diskB, Name: "b1", Site: siteB},
 		meta.AllocReplica{Group: meta.GroupNamespace, Disk: diskA}, meta.AllocReplica{Group: meta.GroupNamespace, Disk: diskB})
 	renew := meta.RenewReplica{Group: meta.GroupNamespace, Disk: diskA, Old: 1}
@@ -25,7 +25,7 @@ func TestRenewReplica_HappensOnceAndKeepsTheFirstSite(t *testing.T) {
 }
 
 func TestAllocReplica_TheLimitFollowsTheLevel(t *testing.T) {
-	s := made(t, meta.NewGroup(meta.GroupNamespace), meta.SetSite{Site: meta.Site{Name: siteA}})
+	s := made(t, meta.NewGroup(meta.GroupNamespace), meta.SetSite{Name: siteA})
 	for n := range 257 {
 		d := meta.DiskID(fmt.Sprint("disk-", n))
 		made(t, s, meta.AddHost{Disk: d, Name: string(d), Site: siteA})

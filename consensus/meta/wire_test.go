@@ -50,9 +50,9 @@ func clusterCommands() map[string]meta.Command {
 	list := map[string]meta.Op{
 		"batch": meta.Batch{Ops: []meta.Op{commitOp, report}},
 		"expire": meta.Expire{Lapses: []meta.Lapse{
-			{Lease: meta.Lease{Kind: meta.LeaseToken, Token: meta.TokenHash(digest), Renewal: 3}, LeftMs: 1_200_000},
-			{Lease: meta.Lease{Kind: meta.LeaseMove, Move: moveID(1), Renewal: 4}},
-			{Lease: meta.Lease{Kind: meta.LeasePin, Volume: id, Pin: meta.PinID{15: 5}, Renewal: 5}},
+			{Kind: meta.LeaseToken, Token: meta.TokenHash(digest), Renewal: 3, LeftMs: 1_200_000},
+			{Kind: meta.LeaseMove, Move: moveID(1), Renewal: 4},
+			{Kind: meta.LeasePin, Volume: id, Pin: meta.PinID{15: 5}, Renewal: 5},
 		}},
 		"set_level":        meta.SetLevel{Level: meta.LevelXattrs},
 		"set_cluster":      meta.SetCluster{Cluster: meta.Cluster{ID: meta.ClusterID{15: 9}, Incarnation: 2}},
@@ -114,7 +114,7 @@ func clusterCommands() map[string]meta.Command {
 	list["join_member"] = meta.JoinMember{ID: id, Fence: 3, Disk: diskB, Head: pos(3, 9), OwnerBoot: 4, DiskBoot: 5}
 	list["adopt"] = meta.Adopt{Succeed: succeed(1), From: diskC, Members: []meta.DiskID{diskB, diskC}, ByCluster: true}
 	list["tie"] = tie(diskA, 1, 2)
-	list["expire_maintenance"] = meta.Expire{Lapses: []meta.Lapse{{Lease: meta.Lease{Kind: meta.LeaseMaintenance, Renewal: 6}, LeftMs: 9}}}
+	list["expire_maintenance"] = meta.Expire{Lapses: []meta.Lapse{{Kind: meta.LeaseMaintenance, Renewal: 6, LeftMs: 9}}}
 	list["set_identity"] = setIdentity
 	list["renew_replica"] = meta.RenewReplica{Group: 2, Disk: diskA, Old: 3}
 	list["put"] = put("flavor/1", 3, "{}")
@@ -162,11 +162,11 @@ func made(t testing.TB, s *meta.State, list ...meta.Op) *meta.State {
 // namesState is a namespace that has something of everything.
 func namesState(t testing.TB) *meta.State {
 	s := made(t, meta.NewGroup(meta.GroupNamespace),
-		meta.SetCluster{Cluster: meta.Cluster{ID: meta.ClusterID{15: 9}, Incarnation: 2}},
-		meta.SetSite{Site: meta.Site{Name: siteA}},
-		meta.SetSite{Site: meta.Site{Name: siteB}},
+		meta.SetCluster{ID: meta.ClusterID{15: 9}, Incarnation: 2},
+		meta.SetSite{Name: siteA},
+		meta.SetSite{Name: siteB},
 		addHost(diskA, "alpha", siteA), addHost(diskB, "beta", siteB), addHost(diskC, "gamma", siteB),
-		meta.SetSite{Site: meta.Site{Name: siteA, Voters: []meta.DiskID{diskA}}},
+		meta.SetSite{Name: siteA, Voters: []meta.DiskID{diskA}},
 		meta.Boot{Disk: diskA, N: 3, Nonce: [16]byte{1}},
 		meta.AddToken{Hash: meta.TokenHash{1}, Site: siteA, LeaseMs: 600_000},
 		meta.UseToken{Hash: meta.TokenHash{1}, Disk: diskB},

@@ -183,7 +183,7 @@ func (w *world) drawReport(id scstore.VolumeID, v *twinVolume) meta.Op {
 func (w *world) drawMove() meta.Op {
 	open := slices.SortedFunc(maps.Keys(w.twin.moves), func(a, b meta.HandOffID) int { return bytes.Compare(a[:], b[:]) })
 	if len(open) == 0 || w.pick(4) == 0 {
-		o := meta.Intent{Move: meta.Move{ID: moveID(w.fresh()), To: w.disk(), LeaseMs: 1_000 + int64(w.pick(8_000))}}
+		o := meta.Intent{ID: moveID(w.fresh()), To: w.disk(), LeaseMs: 1_000 + int64(w.pick(8_000))}
 		if w.pick(8) == 0 {
 			o.LeaseMs = meta.MaxLeaseMs
 		}
@@ -203,7 +203,7 @@ func (w *world) drawMove() meta.Op {
 	case 1:
 		return meta.DropIntent{ID: m.ID}
 	case 2:
-		return meta.Intent{Move: meta.Move{ID: m.ID, From: m.From, To: m.To, Volumes: m.Volumes, LeaseMs: 3_000}}
+		return meta.Intent{ID: m.ID, From: m.From, To: m.To, Volumes: m.Volumes, LeaseMs: 3_000}
 	}
 	o := meta.HandOff{ID: m.ID, To: m.To}
 	if w.pick(12) == 0 {

@@ -32,7 +32,7 @@ func serve(from, to string) error {
 	second := time.Second
 	server, err := fs.Mount(to, root, &fs.Options{
 		AttrTimeout: &second, EntryTimeout: &second,
-		MountOptions: fuse.MountOptions{DirectMount: true, FsName: "loopback", DisabledCapabilities: fuse.CAP_PASSTHROUGH},
+		DirectMount: true, FsName: "loopback", DisabledCapabilities: fuse.CAP_PASSTHROUGH,
 	})
 	if err != nil {
 		return err

@@ -80,7 +80,7 @@ type runCursor struct {
 func (s *Store) runCursors(runs []*run) []cursor {
 	out := make([]cursor, len(runs))
 	for i, r := range runs {
-		out[i] = &runCursor{scanner: scanner{store: s, run: r, window: &pageWindow{store: s, run: r}}}
+		out[i] = &runCursor{store: s, run: r, window: &pageWindow{store: s, run: r}}
 	}
 	return out
 }

@@ -49,7 +49,7 @@ func (t *Table) Flatten(except scstore.Tag) (*Flattening, error) {
 	if full {
 		return nil, fmt.Errorf("flatten volume %s: %d views are held: %w", t.id, MaxPins, scstore.ErrBusy)
 	}
-	pin := &Pin{View: View{table: t, gen: gen}}
+	pin := &Pin{table: t, gen: gen}
 	return &Flattening{pin: pin, except: except, bases: t.Bases(pin)}, nil
 }
 

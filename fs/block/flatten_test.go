@@ -297,7 +297,7 @@ type staleReader struct {
 
 func (r *staleReader) ReadBlocks(first scstore.BlockIndex, p []byte, gaps []scstore.Piece, now bool) ([]scstore.Piece, bool, error) {
 	if r.absent[first] {
-		return append(gaps, scstore.Piece{Extent: scstore.Extent{First: first, Count: 1}, State: scstore.PieceAbsent}), true, nil
+		return append(gaps, scstore.Piece{First: first, Count: 1, State: scstore.PieceAbsent}), true, nil
 	}
 	return r.Reader.ReadBlocks(first, p, gaps, now)
 }

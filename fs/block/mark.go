@@ -137,7 +137,7 @@ func (t *Table) At(tag scstore.Tag) (*Pin, error) {
 		return nil, fmt.Errorf("view of volume %s at %s: %w", t.id, tag, scstore.ErrNotFound)
 	}
 	t.pins[gen]++
-	return &Pin{View: View{table: t, gen: gen}}, nil
+	return &Pin{table: t, gen: gen}, nil
 }
 
 // sortedMarks returns the marks by generation and tag, in a slice that is never changed.

@@ -242,7 +242,7 @@ type Pin struct {
 // Errors: ErrBusy if MaxPins views are held.
 func (t *Table) Pin() (*Pin, error) {
 	if t.Frozen() {
-		return &Pin{View: View{table: t, gen: headGen}}, nil
+		return &Pin{table: t, gen: headGen}, nil
 	}
 	// Pin the generation before it ends, so that no checkpoint drops its blocks. Concurrent
 	// writes end up in this generation or in the next one.
@@ -250,7 +250,7 @@ func (t *Table) Pin() (*Pin, error) {
 	if err != nil {
 		return nil, err
 	}
-	p := &Pin{View: View{table: t, gen: gen}}
+	p := &Pin{table: t, gen: gen}
 	if err := t.store.appendLog(t, record{kind: recordSeal, table: t.no}, reserveCleaner); err != nil {
 		p.Release()
 		return nil, err

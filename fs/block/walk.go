@@ -141,7 +141,7 @@ func (t *Table) status(view uint32, e scstore.Extent, dst []scstore.Piece) ([]sc
 			if last-from+1 >= MaxStatusPieces {
 				return false
 			}
-			dst = append(dst, scstore.Piece{Extent: scstore.Extent{First: scstore.BlockIndex(first)}, State: state})
+			dst = append(dst, scstore.Piece{First: scstore.BlockIndex(first), State: state})
 			last++
 		}
 		dst[last].Count += count

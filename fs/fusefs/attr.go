@@ -76,7 +76,7 @@ func (m *mount) fill(out *fuse.Attr, a Attr) {
 		a.UID = uint32(os.Geteuid())
 	}
 	*out = fuse.Attr{
-		Ino: m.nodes.number(a.ID), Mode: a.Mode, Nlink: a.Links, Owner: fuse.Owner{Uid: a.UID, Gid: a.GID}, Rdev: a.Rdev,
+		Ino: m.nodes.number(a.ID), Mode: a.Mode, Nlink: a.Links, Uid: a.UID, Gid: a.GID, Rdev: a.Rdev,
 		Size: uint64(a.Size), Blocks: uint64(a.Used+511) / 512, Blksize: preferredBytes,
 	}
 	out.SetTimes(&a.Atime, &a.Mtime, &a.Ctime)

@@ -51,7 +51,7 @@ func Open(o Options) (*Mount, error) {
 	if err != nil {
 		return nil, fmt.Errorf("mount %s: %w", o.Dir, err)
 	}
-	setup := connection.Setup{Point: connection.Point{Namespace: o.Namespace, Dir: o.Dir}, Flags: flags}
+	setup := connection.Setup{Namespace: o.Namespace, Dir: o.Dir, Flags: flags}
 	setup.Options = strings.Join(effective(flags), ",")
 	if o.Keeper != nil {
 		setup.Owner = o.Keeper.Name

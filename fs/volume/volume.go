@@ -375,7 +375,7 @@ func readChain(chain []Reader, e scstore.Extent, p []byte, out []scstore.Piece, 
 	}
 	if rest := e.Count - in.Count; rest > 0 {
 		clear(p[len(inside):])
-		out = append(out, scstore.Piece{Extent: scstore.Extent{First: e.First + scstore.BlockIndex(in.Count), Count: rest}, State: scstore.PieceHole})
+		out = append(out, scstore.Piece{First: e.First + scstore.BlockIndex(in.Count), Count: rest, State: scstore.PieceHole})
 	}
 	return out, true, nil
 }

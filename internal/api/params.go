@@ -67,7 +67,7 @@ type param struct {
 func paramsOf(input reflect.Type) (list []param) {
 	for _, f := range reflect.VisibleFields(input) {
 		if f.Name == "Body" {
-			list = append(list, param{Param: Param{In: inBody, Type: f.Type}, index: f.Index})
+			list = append(list, param{In: inBody, Type: f.Type, index: f.Index})
 		}
 		for _, place := range []string{inPath, inQuery, inServer} {
 			if name, ok := f.Tag.Lookup(place); ok {

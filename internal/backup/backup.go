@@ -226,7 +226,7 @@ func entry[T any](st *state, key string) (value T, version uint64) {
 
 // putEntry replaces an entry of the annex, or removes it if the value is nil. Errors: ErrBusy if it has another version.
 func putEntry[T any](ctx context.Context, st *state, key string, version uint64, value *T) error {
-	op := annex.Put{Entry: annex.Entry{Key: key, Version: version}}
+	op := annex.Put{Key: key, Version: version}
 	if value != nil {
 		op.Value = encode(value)
 	} else if version == 0 {

@@ -75,13 +75,13 @@ func follow(t *testing.T, every time.Duration, test func(*following)) {
 		f.start(f.target, "a1", 0, func(*disk) {})
 		f.create("v", false)
 		f.write(1)
-		req := api.AddBackupTarget{Name: simTarget, URL: "s3://bucket", Key: hex.EncodeToString(simKey[:])}
-		req.VerifyEveryMs = new(hourMs)
+		req := api.AddBackupTarget{Name: simTarget, URL: "s3://bucket", Key: hex.EncodeToString(simKey[:]),
+			VerifyEveryMs: new(hourMs)}
 		if _, err := f.process.AddBackupTarget(t.Context(), req); err != nil {
 			t.Fatal(err)
 		}
 		f.process.host.Run(t, simLog{f.process}, f.process.Tasks()...)
-		f.setPolicy(api.SetBackupPolicy{BackupPolicy: api.BackupPolicy{KeepMs: 24 * hourMs, EveryMs: every.Milliseconds()}})
+		f.setPolicy(api.SetBackupPolicy{KeepMs: 24 * hourMs, EveryMs: every.Milliseconds()})
 		controltest.Pass(10 * time.Second)
 		test(f)
 	})
@@ -183,7 +183,7 @@ func TestFollower_WarnsOfAFailedBackupOnlyIfItsVolumeIsStillThere(t *testing.T) 
 func TestFollower_ANewPolicyTakesEffectAtOnceAndARemovedOneEndsTheBackups(t *testing.T) {
 	follow(t, time.Hour, func(f *following) {
 		f.write(2)
-		f.setPolicy(api.SetBackupPolicy{BackupPolicy: api.BackupPolicy{KeepMs: 24 * hourMs, EveryMs: 1000}})
+		f.setPolicy(api.SetBackupPolicy{KeepMs: 24 * hourMs, EveryMs: 1000})
 		controltest.Pass(time.Second)
 		f.wantBackups("with a shorter interval", 2)
 		f.setPolicy(api.SetBackupPolicy{Remove: true})

@@ -153,7 +153,7 @@ func (st *state) endFormer(ctx context.Context, f *family.Family, target string)
 		return nil
 	}
 	delete(stored, target)
-	op := meta.SetSetting{Of: f.Lead(), Field: meta.Setting{Tag: meta.TagFormerBackups, Value: stored.encode()}}
+	op := meta.SetSetting{Of: f.Lead(), Tag: meta.TagFormerBackups, Value: stored.encode()}
 	_, err := st.propose(ctx, meta.GroupNamespace, op)
 	return err
 }

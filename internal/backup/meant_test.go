@@ -24,7 +24,7 @@ func TestFitting_DoubtsTimesThatGoBack(t *testing.T) {
 	} {
 		var line []archive.Backup
 		for _, h := range c.hours {
-			line = append(line, archive.Backup{Stamp: archive.Stamp{AtMs: h * hour}})
+			line = append(line, archive.Backup{AtMs: h * hour})
 		}
 		var got []int64
 		for _, fit := range meant(fitting(line, c.atMs), nil, "") {
@@ -37,8 +37,8 @@ func TestFitting_DoubtsTimesThatGoBack(t *testing.T) {
 }
 
 func TestChoice_TwoBackupsWithOneShortIDAreAmbiguous(t *testing.T) {
-	genuine := archive.Backup{Stamp: archive.Stamp{Sum: archive.Sum{1, 2, 3, 4, 5, 6, 7}}}
-	forged := archive.Backup{Stamp: archive.Stamp{Sum: archive.Sum{1, 2, 3, 4, 5, 6, 8}, AtMs: 1}}
+	genuine := archive.Backup{Sum: archive.Sum{1, 2, 3, 4, 5, 6, 7}}
+	forged := archive.Backup{Sum: archive.Sum{1, 2, 3, 4, 5, 6, 8}, AtMs: 1}
 	for id, want := range map[string]int{genuine.ShortID(): 2, genuine.FullID(): 1, genuine.ShortID()[:4]: 0} {
 		ch := &choice{}
 		ch.req.ID = id

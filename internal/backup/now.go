@@ -45,7 +45,7 @@ func (t *Trigger) BackUp(ctx context.Context, req api.BackUp, progress func(done
 		all.Go(func() (err error) {
 			if out.Backups[i], err = t.atOwner(retry.Begin(ctx, 0, func(what string) { retry.Tell(ctx, what) }), &s, sum.part()); err != nil {
 				t.Logger.Warn("a requested backup has failed", "volume", s.Name, "target", s.target, "err", err)
-				out.Backups[i] = api.BackupOutcome{Backup: api.Backup{Name: s.Name, Kind: api.BackupKind(s.kind()), Target: s.target}, Failure: err.Error()}
+				out.Backups[i] = api.BackupOutcome{Name: s.Name, Kind: api.BackupKind(s.kind()), Target: s.target, Failure: err.Error()}
 			} else if bypass, has := t.bypassOf(&s); has {
 				out.Backups[i].Failure = bypass.String()
 			}

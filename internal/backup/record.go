@@ -104,7 +104,7 @@ func (r *record) follows() (marks []archive.ID) {
 
 // noteAttempt comes before an attempt stores anything.
 func (r *record) noteAttempt(id archive.ID) {
-	r.noteSession(session{ID: archive.ID{Session: id.Session, Number: id.Number - 1}})
+	r.noteSession(session{Session: id.Session, Number: id.Number - 1})
 	if r.Draft == draftInterrupted {
 		r.Draft = draftRunning
 	}

@@ -77,7 +77,7 @@ func (st *state) recognize(ctx context.Context, t *targetRecord) error {
 	removed, _ := entry[[]removedTarget](st, removedKey)
 	for _, r := range slices.Backward(removed) {
 		inUse := slices.ContainsFunc(st.targets.sorted(), func(p *place) bool { return p.ID == r.ID })
-		samePlace := t.sameLocation(targetRecord{Config: target.Config{URL: r.URL, Endpoint: r.Endpoint}})
+		samePlace := t.sameLocation(targetRecord{URL: r.URL, Endpoint: r.Endpoint})
 		if inUse || r.KeyID != t.Key.ID() || r.Identity == "" && !samePlace {
 			continue
 		}

@@ -71,7 +71,7 @@ func settingsIn(d *definition) ([]setting, error) {
 	ops, err := blueprint.DecodeOps(saved.Commands)
 	list := accountsIn(ops)
 	for _, n := range d.Networks {
-		list = append(list, setting{settingKey: settingKey{Kind: kindNetwork, Name: n.Name}, id: strconv.Itoa(int(n.VNI)), network: n})
+		list = append(list, setting{Kind: kindNetwork, Name: n.Name, id: strconv.Itoa(int(n.VNI)), network: n})
 	}
 	for _, path := range slices.Sorted(maps.Keys(saved.Folders)) {
 		fields, unreadable := decodeOps[meta.SetSetting](saved.Folders[path])
@@ -103,7 +103,7 @@ func settingsIn(d *definition) ([]setting, error) {
 // accountsIn groups the operations of the projects, the users and the scheduler. A backup cannot make a host propose any others.
 func accountsIn(ops []meta.Op) (list []setting) {
 	begin := func(kind settingKind, name, id string) {
-		list = append(list, setting{settingKey: settingKey{Kind: kind, Name: name}, id: id})
+		list = append(list, setting{Kind: kind, Name: name, id: id})
 	}
 	for _, op := range ops {
 		switch op := op.(type) {
@@ -164,7 +164,7 @@ func (st *state) removeSetting(ctx context.Context, k settingKey) (err error) {
 	case kindUser:
 		op = accounts.RemoveUser{Name: k.Name}
 	case kindSchedule:
-		op = schedules.SetPolicyBy{SetPolicy: schedules.SetPolicy{Policy: schedules.Policy{Name: k.Name}}}
+		op = schedules.SetPolicyBy{Name: k.Name}
 	case kindNetwork:
 		op = meta.RemoveNetwork{Name: k.Name}
 	default:

@@ -29,7 +29,7 @@ func definitionOfSettings(s *meta.State) (d definition) {
 	}
 	for _, p := range s.Schedules().Policies() {
 		if p.IsFolder() {
-			ops = append(ops, schedules.SetPolicyBy{SetPolicy: schedules.SetPolicy{Policy: p}})
+			ops = append(ops, schedules.SetPolicyBy{Policy: p})
 		}
 	}
 	d.Settings = &settings{blueprint.EncodeOps(ops...), map[string][]byte{}}

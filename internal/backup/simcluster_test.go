@@ -44,7 +44,7 @@ type difference struct{ from, to content }
 func (d difference) Changes(_ context.Context, start scstore.BlockIndex) (list []scstore.Piece, _ error) {
 	for i := start; i < simBlocks; i++ {
 		if d.from[i] != d.to[i] {
-			list = append(list, scstore.Piece{Extent: scstore.Extent{First: i, Count: 1}, State: scstore.PieceData})
+			list = append(list, scstore.Piece{First: i, Count: 1, State: scstore.PieceData})
 		}
 	}
 	return list, nil
@@ -239,7 +239,7 @@ func (c *simCluster) create(name string, clone bool) {
 func (c *simCluster) remove(name string) {
 	id, d := c.named(name)
 	c.must(meta.GroupNamespace, meta.Unlink{Folder: scstore.RootFolder, Name: name})
-	c.must(simGroup, meta.PutInTrash{ID: id, Removal: meta.Removal{AtMs: 1, UntilMs: 1 << 42, Details: name}})
+	c.must(simGroup, meta.PutInTrash{ID: id, AtMs: 1, UntilMs: 1 << 42, Details: name})
 	d.name = ""
 }
 
@@ -345,7 +345,7 @@ func (simLog) Leader(meta.GroupID) (meta.HostID, bool)                       { r
 func (simLog) HostName(meta.HostID) string                                   { return "a1" }
 
 func (simLog) Status() cluster.Status {
-	return cluster.Status{Hosts: []cluster.HostStatus{{Host: meta.Host{Disk: simHost, Name: "a1"}, Here: true, Reachable: true}}}
+	return cluster.Status{Hosts: []cluster.HostStatus{{Disk: simHost, Name: "a1", Here: true, Reachable: true}}}
 }
 
 type simHistory struct{ process *process }

@@ -150,7 +150,7 @@ func (s *simulation) foundCluster() {
 	s.say("%s is founded", c.name)
 	req := api.AddBackupTarget{
 		Name: simTarget, URL: s.target.url, Key: hex.EncodeToString(simKey[:]),
-		SetBackupTarget: api.SetBackupTarget{LockMs: new(s.lock.Milliseconds())},
+		LockMs: new(s.lock.Milliseconds()),
 	}
 	if _, err := c.process.AddBackupTarget(s.t.Context(), req); err != nil {
 		s.fail("add the target: %v", err)
@@ -357,7 +357,7 @@ func (s *simulation) storeJunk() {
 
 func (s *simulation) setPolicy(c *simCluster, name string) {
 	keep := pick(s, time.Second, 10*time.Minute, 24*time.Hour)
-	req := api.SetBackupPolicy{BackupPolicy: api.BackupPolicy{Name: name, Target: simTarget, KeepMs: keep.Milliseconds(), EveryMs: 1000}, Remove: s.chance(0.15)}
+	req := api.SetBackupPolicy{Name: name, Target: simTarget, KeepMs: keep.Milliseconds(), EveryMs: 1000, Remove: s.chance(0.15)}
 	_, err := c.process.SetBackupPolicy(s.t.Context(), req)
 	s.say("%s sets the policy of %s to %v (remove: %v): %v", c.name, name, keep, req.Remove, err)
 	if err == nil && !req.Remove {
@@ -576,7 +576,7 @@ func (s *simulation) checkExpiry(c *simCluster) {
 	for _, name := range simNames {
 		if _, d := c.named(name); d != nil {
 			volumes = append(volumes, d)
-			req := api.SetBackupPolicy{BackupPolicy: api.BackupPolicy{Name: name, Target: simTarget, KeepMs: 1000, EveryMs: 1000}}
+			req := api.SetBackupPolicy{Name: name, Target: simTarget, KeepMs: 1000, EveryMs: 1000}
 			if _, err := c.process.SetBackupPolicy(s.t.Context(), req); err != nil {
 				s.fail("set a policy: %v", err)
 			}

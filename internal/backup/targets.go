@@ -43,7 +43,7 @@ func aboutTarget(name string, err *error) {
 // AddBackupTarget is that of api.Backups.
 func (ts *Targets) AddBackupTarget(ctx context.Context, req api.AddBackupTarget) (out api.BackupTarget, err error) {
 	defer aboutTarget(req.Name, &err)
-	record := targetRecord{Name: req.Name, ID: rand.Text(), Config: target.Config{URL: req.URL, Endpoint: req.Endpoint, Region: req.Region}}
+	record := targetRecord{Name: req.Name, ID: rand.Text(), URL: req.URL, Endpoint: req.Endpoint, Region: req.Region}
 	key, err := hex.DecodeString(req.Key)
 	switch {
 	case !targetName.MatchString(req.Name):

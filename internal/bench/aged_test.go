@@ -30,7 +30,7 @@ func TestAged_RefusesBadOptions(t *testing.T) {
 }
 
 func TestAgedReport_JudgesGoals(t *testing.T) {
-	r := newAgedReport(AgedOptions{Options: Options{Binary: "new", Other: "old", Peers: []string{"nbdkit"}}}, Machine{})
+	r := newAgedReport(AgedOptions{Binary: "new", Other: "old", Peers: []string{"nbdkit"}}, Machine{})
 	r.set(metricRestart, "time", StoreName, 1.5)
 	r.set(metricRestart, "memory", StoreName, 300)
 	r.set(metricColdRead, "aged", StoreName, 240)
@@ -65,7 +65,7 @@ func TestAgedReport_JudgesGoals(t *testing.T) {
 func TestTimeline_ShowsAStallAndIsDrawn(t *testing.T) {
 	line, start := newTimeline(false), time.Now()
 	write := func(at, took time.Duration) {
-		line.answered(&request{Request: nbd.Request{Cmd: nbd.CmdWrite}, start: start.Add(at)}, took)
+		line.answered(&request{Cmd: nbd.CmdWrite, start: start.Add(at)}, took)
 	}
 	write(0, time.Millisecond)
 	write(time.Millisecond, time.Millisecond)
@@ -108,10 +108,9 @@ func TestPicks_ScatterAndSkew(t *testing.T) {
 //test:slow
 func TestAged_MeasuresAPeerAndLeavesNothing(t *testing.T) {
 	dir := t.TempDir()
-	report, err := Aged(t.Context(), AgedOptions{DiskBytes: leastDiskBytes, Options: Options{
+	report, err := Aged(t.Context(), AgedOptions{DiskBytes: leastDiskBytes,
 		Dir: dir, Peers: []string{"nbdkit"}, Quick: true, Rounds: 1, WriteTime: 300 * time.Millisecond, ReadTime: 100 * time.Millisecond,
-		QEMU: true,
-	}})
+		QEMU: true})
 	if os.Geteuid() != 0 {
 		if !errors.Is(err, scstore.ErrDenied) {
 			t.Errorf("without root: %v, want %v", err, scstore.ErrDenied)

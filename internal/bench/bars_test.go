@@ -18,7 +18,7 @@ func TestOptions_RefuseARunThatWouldShowNothing(t *testing.T) {
 	if err := (Options{}).CheckPlot(); !errors.Is(err, scstore.ErrNotFound) {
 		t.Errorf("a plot without qemu-img: %v", err)
 	}
-	aged := AgedOptions{Options: Options{Dir: ".", QEMU: true, Metrics: []string{metricIdleRead}}}
+	aged := AgedOptions{Dir: ".", QEMU: true, Metrics: []string{metricIdleRead}}
 	if err := aged.Validate(); !errors.Is(err, scstore.ErrNotFound) {
 		t.Errorf("%s without qemu-img: %v", metricIdleRead, err)
 	}

@@ -163,7 +163,7 @@ func (m *mirrors) start(ctx context.Context, metric mirrorMetric) (targets []*mi
 		}
 	}
 	if c := targets[0].cluster; metric.alone {
-		t := &mirror{&target{Target: Target{Name: AloneName, Kind: KindOther}, stop: func() error { return nil }}, c, "alone"}
+		t := &mirror{&target{Name: AloneName, Kind: KindOther, stop: func() error { return nil }}, c, "alone"}
 		targets = append(targets, t)
 		if t.url, err = c.volume(ctx, t.volume, size, false); err != nil {
 			return targets, err
@@ -182,7 +182,7 @@ func (m *mirrors) start(ctx context.Context, metric mirrorMetric) (targets []*mi
 // startQuorum starts two nbdkit servers, and fills their files so that no write has to allocate.
 func (m *mirrors) startQuorum(ctx context.Context, sizeBytes int64) (_ *mirror, err error) {
 	var stops []func() error
-	t := &target{Target: Target{Name: QuorumName, Kind: KindPeer}, image: &blockdev{Driver: "quorum", VoteThreshold: 2}}
+	t := &target{Name: QuorumName, Kind: KindPeer, image: &blockdev{Driver: "quorum", VoteThreshold: 2}}
 	t.stop = func() (err error) {
 		for _, stop := range stops {
 			err = errors.Join(err, stop())

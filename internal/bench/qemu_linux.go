@@ -168,7 +168,7 @@ func needQEMU(work string) error {
 // startLocal creates an image in dir, which QEMU opens without a server.
 func startLocal(ctx context.Context, name, dir string, sizeBytes int64) (*target, error) {
 	path, format := filepath.Join(dir, name), "raw"
-	t := &target{Target: Target{Name: name, Kind: KindLocal}, files: path, image: &blockdev{Driver: "file", Filename: path}}
+	t := &target{Name: name, Kind: KindLocal, files: path, image: &blockdev{Driver: "file", Filename: path}}
 	t.stop = func() error { return os.Remove(path) }
 	if name == Qcow2Name {
 		format, t.image = "qcow2", &blockdev{Driver: "qcow2", File: t.image}
@@ -193,7 +193,7 @@ func takesDirectIO(path string) bool {
 // startNull starts a server that stores nothing.
 func startNull(ctx context.Context, runDir string, sizeBytes int64) (*target, error) {
 	socket := filepath.Join(runDir, NullName+".sock")
-	t := &target{Target: Target{Name: NullName, Kind: KindLimit}, url: unixURL(socket)}
+	t := &target{Name: NullName, Kind: KindLimit, url: unixURL(socket)}
 	t.Command = []string{"nbdkit", "--foreground", "--threads=16", "--unix=" + socket, "null", strconv.FormatInt(sizeBytes, 10)}
 	var err error
 	if t.Version, err = firstLine(ctx, "nbdkit", "--version"); err != nil {

@@ -136,7 +136,7 @@ func TestReport_Figures(t *testing.T) {
 	r := newReport(Options{Rounds: 3}, Machine{})
 	add := func(name string, kind Kind, values ...float64) {
 		for i, v := range values {
-			r.add(metric{name: "randread-4k-qd32", unit: "ops/s"}, &target{Target: Target{Name: name, Kind: kind}}, ToolLoad,
+			r.add(metric{name: "randread-4k-qd32", unit: "ops/s"}, &target{Name: name, Kind: kind}, ToolLoad,
 				Sample{Round: i + 1, Value: v, Load: &LoadResult{}})
 		}
 	}

@@ -171,7 +171,7 @@ func startPeer(ctx context.Context, name, dir, runDir string, sizeBytes int64) (
 		if err := os.Remove(socket); err != nil && !errors.Is(err, os.ErrNotExist) {
 			return nil, fmt.Errorf("remove an old socket: %w", err)
 		}
-		t := &target{Target: Target{Name: name, Kind: KindPeer, Command: p.argv(file, socket)}, url: unixURL(socket), socket: socket}
+		t := &target{Name: name, Kind: KindPeer, Command: p.argv(file, socket), url: unixURL(socket), socket: socket}
 		t.files = file
 		if t.Version, err = firstLine(ctx, p.program, "--version"); err != nil {
 			return nil, scstore.Hint(err, "install %s, or select other servers with scstore bench --peer NAME", p.program)
@@ -225,7 +225,7 @@ func startBuild(ctx context.Context, as Target, binary, dir, runDir string, size
 // this process, where it competes with the load for CPU time.
 func startBare(ctx context.Context, command []string, runDir string, sizeBytes int64) (*target, error) {
 	socket := filepath.Join(runDir, "bare.sock")
-	t := &target{Target: Target{Name: BareName, Kind: KindLimit, Version: "memory"}, url: unixURL(socket)}
+	t := &target{Name: BareName, Kind: KindLimit, Version: "memory", url: unixURL(socket)}
 	if len(command) > 0 {
 		t.Command = append(append([]string(nil), command...), socket, strconv.FormatInt(sizeBytes, 10))
 		var err error

@@ -53,7 +53,7 @@ func (c *Cluster) NewToken(ctx context.Context, site meta.SiteID, ttl time.Durat
 		token.Incarnation = n
 	}
 	if !known {
-		if _, err := c.client.ProposeRetrying(ctx, meta.GroupNamespace, meta.SetSite{Site: meta.Site{Name: site}}); err != nil {
+		if _, err := c.client.ProposeRetrying(ctx, meta.GroupNamespace, meta.SetSite{Name: site}); err != nil {
 			return authority.Token{}, fmt.Errorf("make site %q: %w", site, err)
 		}
 	}

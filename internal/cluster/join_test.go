@@ -43,8 +43,7 @@ func TestJoin_TokensAreRefusedWithAReason(t *testing.T) {
 			if err != nil && !strings.Contains(err.Error(), reason) {
 				t.Errorf("%s: %v, want %q in it", what, err, reason)
 			}
-			var hint *scstore.HintError
-			if !errors.As(err, &hint) {
+			if _, ok := errors.AsType[*scstore.HintError](err); !ok {
 				t.Errorf("%s: no hint: %v", what, err)
 			}
 			if is, err := Exists(h.dir); is || err != nil {
@@ -319,7 +318,7 @@ func TestCommands_WhileTheLeaderChanges(t *testing.T) {
 			if _, err := c.c.NewToken(within(t, time.Minute), "b", 0); err != nil {
 				t.Errorf("token %d: %v", made, err)
 			}
-			if _, err := c.c.ProposeSoon(retry.Ensure(within(t, time.Minute)), meta.GroupNamespace, meta.SetSite{Site: meta.Site{Name: "b"}}); err != nil {
+			if _, err := c.c.ProposeSoon(retry.Ensure(within(t, time.Minute)), meta.GroupNamespace, meta.SetSite{Name: "b"}); err != nil {
 				t.Errorf("a proposal that can wait, after %d tokens: %v", made, err)
 			}
 			time.Sleep(10 * time.Millisecond)

@@ -27,7 +27,7 @@ func TestCluster_HostsWithOtherRefusalsGoOn(t *testing.T) {
 		w.decided(a, meta.GroupNamespace, meta.CreateNetwork{Name: "blue", Subnet: netip.MustParsePrefix("10.20.0.0/24"), MTU: 1350})
 		w.decided(a, meta.GroupNamespace, meta.AttachPort{Network: "blue", Name: "web", Place: meta.Place{Kind: meta.PortDevice, Host: a.id()}})
 		for n := range uint16(30) {
-			w.decided(a, meta.GroupNamespace, meta.Expose{Exposed: meta.Exposed{Listen: 8000 + n, Network: "blue", Port: "web", Target: 80}})
+			w.decided(a, meta.GroupNamespace, meta.Expose{Listen: 8000 + n, Network: "blue", Port: "web", Target: 80})
 		}
 		for range 3 {
 			if r, err := b.c.Propose(t.Context(), meta.GroupNamespace, meta.DetachPort{Network: "blue", Name: "web"}); r.Code != meta.CodeExposed {

@@ -69,7 +69,7 @@ func start(t *testing.T, task control.Task[string]) (*control.Queue[string], *co
 func keys(list ...string) func() []string { return func() []string { return slices.Clone(list) } }
 
 func changeSetting(c *controltest.Cluster) {
-	c.Apply(meta.GroupNamespace, meta.SetSetting{Of: scstore.RootFolder, Field: meta.Setting{Tag: meta.TagHistory, Value: "{}"}})
+	c.Apply(meta.GroupNamespace, meta.SetSetting{Of: scstore.RootFolder, Tag: meta.TagHistory, Value: "{}"})
 }
 
 func TestQueue_AKeyThatIsWokenDuringItsRunGetsExactlyOneMore(t *testing.T) {

@@ -77,14 +77,14 @@ func TestBackups_AReadOnlyTargetIsNotChanged(t *testing.T) {
 	}
 	before, settings := state(), api.RestoreBackup{Name: api.SettingsName, Target: "nas"}
 
-	sure(h.AddBackupTarget(ctx, api.AddBackupTarget{Name: "nas", URL: folder, Key: backupKey, SetBackupTarget: api.SetBackupTarget{ReadOnly: new(true)}}))(t)
+	sure(h.AddBackupTarget(ctx, api.AddBackupTarget{Name: "nas", URL: folder, Key: backupKey, ReadOnly: new(true)}))(t)
 	sure(h.RestoreBackup(ctx, settings))(t)
 	standby.wantMeant("", want)
 	standby.awaitBackups()
 	sure(h.VerifyBackups(ctx, api.VerifyBackups{}, nil))(t)
 	_, backup := h.BackUp(ctx, api.BackUp{Settings: true, Target: "nas"}, nil)
 	_, removal := h.RemoveBackups(ctx, api.RemoveBackups{Name: "v", Target: "nas", All: true})
-	_, policy := h.SetBackupPolicy(ctx, api.SetBackupPolicy{BackupPolicy: api.BackupPolicy{Name: "/", Target: "nas", KeepMs: 1000}})
+	_, policy := h.SetBackupPolicy(ctx, api.SetBackupPolicy{Name: "/", Target: "nas", KeepMs: 1000})
 	for _, err := range []error{backup, removal, policy} {
 		if !errors.Is(err, scstore.ErrReadOnly) {
 			t.Errorf("a change: %v", err)

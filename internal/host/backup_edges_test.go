@@ -128,7 +128,7 @@ func TestBackups_OfTheSettingsContinueAtATargetThatIsAddedUnderAnotherName(t *te
 		policy := api.BackupPolicy{Name: "/", Target: name, KeepMs: time.Hour.Milliseconds(), EveryMs: time.Hour.Milliseconds()}
 		sure(f.any().SetBackupPolicy(ctx, api.SetBackupPolicy{BackupPolicy: policy}))(t)
 		sure(f.any().BackUp(ctx, api.BackUp{}, nil))(t)
-		sure(f.any().SetBackupPolicy(ctx, api.SetBackupPolicy{BackupPolicy: api.BackupPolicy{Name: "/", Target: name}, Remove: true}))(t)
+		sure(f.any().SetBackupPolicy(ctx, api.SetBackupPolicy{Name: "/", Target: name, Remove: true}))(t)
 		sure(f.any().RemoveBackupTarget(ctx, name))(t)
 	}
 	if series := sure(filepath.Glob(folder + "/backups/*"))(t); len(series) != 1 {

@@ -30,7 +30,8 @@ func TestDrain_TheHostCanBeSwitchedOff(t *testing.T) {
 	f.join("a3")
 	f.settle()
 	a1 := f.hosts["a1"]
-	f.vm("a1", api.CreateVM{Name: "m", Image: "base", MoreImages: []string{"base"}, UserData: []byte("#cloud-config\n"), VMSettings: api.VMSettings{Firmware: "uefi", CDROM: "cd"}})
+	f.vm("a1", api.CreateVM{Name: "m", Image: "base", MoreImages: []string{"base"}, UserData: []byte("#cloud-config\n"), Firmware: "uefi",
+		CDROM: "cd"})
 	sure(a1.CreateVolume(ctx, api.CreateVolume{Name: "plain", SizeBytes: diskBytes}))(t)
 	f.write("m.disk2", 1, 1)
 	sure(a1.SnapshotVM(ctx, "m", api.SnapshotVM{Snapshot: "s"}))(t)

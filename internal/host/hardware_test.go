@@ -36,7 +36,7 @@ func TestHardware_AVMGetsWhatItsHostsShareAndGoesToNoneWithLess(t *testing.T) {
 	sure(a1.SetPolicy(ctx, api.SetPolicy{Name: "new/", Sites: &[]string{"a", "c"}}))(t)
 	f.vm("a1", api.CreateVM{Name: "any"})
 	f.vm("a1", api.CreateVM{Name: "new/confined"})
-	f.vm("a1", api.CreateVM{Name: "chosen", VMSettings: api.VMSettings{CPU: "x86_64-V3"}})
+	f.vm("a1", api.CreateVM{Name: "chosen", CPU: "x86_64-V3"})
 	for name, atLeastV3 := range map[string]bool{"any": false, "new/confined": true, "chosen": true} {
 		if cpu := sure(a1.StartVM(ctx, name))(t).CPU; (vmm.LevelOf(cpu) >= vmm.LevelOf("x86-64-v3")) != atLeastV3 || cpu == "x86-64-v2" {
 			t.Errorf("%s has %s", name, cpu)
@@ -138,7 +138,7 @@ func TestHardware_AVMLeavesFamily15OnlyOnRequest(t *testing.T) {
 	var done atomic.Bool
 	f := (&fleet{t: t, tune: func(o *Options) { o.hypervisor = upgraded{o.hypervisor, &done} }}).open([]string{"a1"})
 	ctx, a1 := t.Context(), f.hosts["a1"]
-	f.vm("a1", api.CreateVM{Name: "old", VMSettings: api.VMSettings{CPU: "x86-64-v2"}})
+	f.vm("a1", api.CreateVM{Name: "old", CPU: "x86-64-v2"})
 	done.Store(true)
 	if h := vmm.HardwareOf(sure(a1.ChangeVM(ctx, "old", api.ChangeVM{CPUs: 2}))(t).CPUModel); h.Has(vmm.Family25) {
 		t.Errorf("another change has given it %s", h)
@@ -181,7 +181,7 @@ func TestHardware_TheNewestMachineTypeOfAllHostsIsForNewVMsAndOnRequest(t *testi
 	want("old", api.ChangeVM{CPUs: 2}, vmm.PC)
 	want("old", api.ChangeVM{CPU: "auto"}, vmm.PC)
 	want("old", api.ChangeVM{NewHardware: true}, vmm.PC10)
-	f.vm("a1", api.CreateVM{Name: "new", VMSettings: api.VMSettings{Machine: "q35"}})
+	f.vm("a1", api.CreateVM{Name: "new", Machine: "q35"})
 	want("new", api.ChangeVM{CPUs: 2}, vmm.Q35v10)
 	want("new", api.ChangeVM{Machine: "pc"}, vmm.PC10)
 }

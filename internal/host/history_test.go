@@ -72,7 +72,7 @@ func (f *fleet) awaitProblem(host, text string, there bool) {
 }
 
 func fromTrash(kind api.Subject, name string) api.Undelete {
-	return api.Undelete{FromTrash: api.FromTrash{Kind: kind, Name: name}}
+	return api.Undelete{Kind: kind, Name: name}
 }
 
 //test:slow

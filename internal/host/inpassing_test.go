@@ -251,7 +251,7 @@ func TestInPassing_CommandsWarnOfWhatOnlyMattersLater(t *testing.T) {
 	f.setDefault("sync/", new(neverDegrading("b")))
 	f.volume("a1", "bare", api.Placement{})
 	sure(c.Remove(ctx, api.KindVolume, "bare", api.RemoveOptions{}))(t)
-	sure(c.Undelete(ctx, api.Undelete{FromTrash: api.FromTrash{Kind: api.SubjectVolume, Name: "bare"}, As: "sync/bare"}))(t)
+	sure(c.Undelete(ctx, api.Undelete{Kind: api.SubjectVolume, Name: "bare", As: "sync/bare"}))(t)
 	if got := f.holders("sync/bare"); len(got) != 2 {
 		t.Errorf("right after its undelete, a volume with a sync placement is at %q", got)
 	}
@@ -375,7 +375,7 @@ func TestInPassing_WhatExistsKeepsItsRetention(t *testing.T) {
 	}{
 		"undelete": {"prod/undelete", func(from, to string) []string {
 			sure(c.Remove(ctx, api.KindVolume, from, api.RemoveOptions{}))(t)
-			return sure(c.Undelete(ctx, api.Undelete{FromTrash: api.FromTrash{Kind: api.SubjectVolume, Name: from}, As: to}))(t).Warnings
+			return sure(c.Undelete(ctx, api.Undelete{Kind: api.SubjectVolume, Name: from, As: to}))(t).Warnings
 		}},
 		"rename":    {"prod/rename", func(from, to string) []string { return sure(c.Rename(ctx, api.KindVolume, from, to))(t).Warnings }},
 		"requested": {"requested", func(from, to string) []string { return sure(c.Rename(ctx, api.KindVolume, from, to))(t).Warnings }},

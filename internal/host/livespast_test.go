@@ -60,7 +60,7 @@ func (l *life) undelete(vm *modelVM) {
 	} else {
 		sure(l.client().RemoveVM(l.t.Context(), vm.name, api.RemoveOptions{Force: true}))(l.t)
 	}
-	sure(l.client().Undelete(l.t.Context(), api.Undelete{FromTrash: api.FromTrash{Kind: api.SubjectVM, Name: vm.name}}))(l.t)
+	sure(l.client().Undelete(l.t.Context(), api.Undelete{Kind: api.SubjectVM, Name: vm.name}))(l.t)
 	vm.running = false
 }
 

@@ -244,7 +244,7 @@ func TestPromise_AVMThatCouldNotBootAtItsSuccessorIsAProblemForItsTenantToo(t *t
 	t.Parallel()
 	f := (&fleet{t: t, tune: func(o *Options) { o.hypervisor = withTPM{o.hypervisor, o.Name != "b1"} }}).open([]string{"a1", "b1", "c1"})
 	ctx, c1 := t.Context(), f.hosts["c1"]
-	f.vm("a1", api.CreateVM{Name: "prod/win", Restart: "anywhere", VMSettings: api.VMSettings{Firmware: "uefi", TPM: true}})
+	f.vm("a1", api.CreateVM{Name: "prod/win", Restart: "anywhere", Firmware: "uefi", TPM: true})
 	f.volume("a1", "other/db", api.Placement{})
 	sure(c1.StartVM(ctx, "prod/win"))(t)
 	sure(c1.SetPlacement(ctx, "prod/win", guardedAt("b")))(t)
@@ -394,7 +394,7 @@ func TestDefaults_FollowNamesNewSitesAndVMs(t *testing.T) {
 			t.Errorf("when %s is created: %+v", name, v)
 		}
 	}
-	f.vm("a1", api.CreateVM{Name: "prod/vm", Volumes: names[:3], VMSettings: api.VMSettings{Firmware: "uefi"}})
+	f.vm("a1", api.CreateVM{Name: "prod/vm", Volumes: names[:3], Firmware: "uefi"})
 	vm := sure(a1.ChangeVM(ctx, "prod/vm", api.ChangeVM{Attach: names[3:]}))(t)
 	if v := vm.IfLost.Site; v.Outcome != api.OutcomeTakenOver || v.Loss != api.LossUnflushed {
 		t.Fatalf("when its last disk is attached: %+v", v)

@@ -266,7 +266,7 @@ func (p *protected) rename(ctx context.Context, from, to string, dry bool) (any,
 }
 
 func (p *protected) undelete(ctx context.Context, kind api.Subject, name, as string, dry bool) (any, error) {
-	return p.Undelete(ctx, api.Undelete{FromTrash: api.FromTrash{Kind: kind, Name: name, DryRun: dry}, As: as})
+	return p.Undelete(ctx, api.Undelete{Kind: kind, Name: name, DryRun: dry, As: as})
 }
 
 // importTruncated sends an image that is larger than a full host's space, and breaks off.

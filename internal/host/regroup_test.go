@@ -171,7 +171,7 @@ func TestCombine_AVolumeWithABaseAndClonesIsAttachedToAnyVM(t *testing.T) {
 	c.awaitCopies(2, "v")
 	c.remove(api.KindImage, "old")()
 	for _, name := range []string{"trashed", "trashed-far"} {
-		sure(a.Undelete(ctx, api.Undelete{FromTrash: api.FromTrash{Kind: "volume", Name: name}}))(t)
+		sure(a.Undelete(ctx, api.Undelete{Kind: "volume", Name: name}))(t)
 	}
 	for _, host := range c.names {
 		c.verify(host, "v", "v@s", "live", "trashed", "trashed-far")

@@ -38,7 +38,7 @@ func TestTenant_UploadsAndChoosesASiteWithinItsProject(t *testing.T) {
 			t.Errorf("%s after the upload (%v): %v", name, err, missing)
 		}
 	}
-	req := api.CreateVM{Name: "shop/web", At: "b", CPUs: 1, MemoryBytes: 32 << 20, SizeBytes: 1 << 20, VMSettings: api.VMSettings{CDROM: "shop/cd"}}
+	req := api.CreateVM{Name: "shop/web", At: "b", CPUs: 1, MemoryBytes: 32 << 20, SizeBytes: 1 << 20, CDROM: "shop/cd"}
 	sure(bob.CreateVM(ctx, req))(t)
 	if host := sure(bob.VM(ctx, req.Name))(t).Host; host != "b/b1" {
 		t.Errorf("the VM is at %s", host)

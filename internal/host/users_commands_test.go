@@ -51,7 +51,7 @@ var changingCommands = []changingCommand{
 	{"Undelete", hasForce, func(ctx context.Context, s *scene) (any, error) {
 		r, err := s.remove(ctx, s.disk, false)
 		if err == nil {
-			_, err = s.Undelete(ctx, api.Undelete{FromTrash: api.FromTrash{Kind: "volume", Name: s.disk}})
+			_, err = s.Undelete(ctx, api.Undelete{Kind: "volume", Name: s.disk})
 		}
 		return r, err
 	}},

@@ -151,7 +151,7 @@ func (s *scene) open() {
 		sure(h.StartVM(ctx, s.disk))(s.t)
 		s.user = nbdUser(s.t, h, "/"+id.String())
 	case api.UserCD:
-		s.f.vm(s.host, api.CreateVM{Name: s.spare, VMSettings: api.VMSettings{CDROM: name}})
+		s.f.vm(s.host, api.CreateVM{Name: s.spare, CDROM: name})
 		s.user = nbdUser(s.t, h, "/"+id.String())
 	case api.UserNBD:
 		s.user = nbdUser(s.t, h, name)

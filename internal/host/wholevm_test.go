@@ -18,7 +18,7 @@ func TestPromote_TakesAllThatAVMNeedsOrNothing(t *testing.T) {
 	a1, d1 := f.hosts["a1"], f.hosts["d1"]
 	f.image("d1", "base")
 	f.image("d1", "cd")
-	f.vm("d1", api.CreateVM{Name: "m", Image: "base", UserData: []byte("#cloud-config\n"), VMSettings: api.VMSettings{Firmware: "uefi", CDROM: "cd"}})
+	f.vm("d1", api.CreateVM{Name: "m", Image: "base", UserData: []byte("#cloud-config\n"), Firmware: "uefi", CDROM: "cd"})
 	sure(d1.SetPlacement(ctx, "cd", api.Placement{Sites: []string{"d"}}))(t)
 	sure(d1.SetPlacement(ctx, "m", api.Placement{Sites: []string{"a", "d"}}))(t)
 	sure(d1.CreateVolume(ctx, api.CreateVolume{Name: "later", SizeBytes: diskBytes}))(t)
@@ -60,7 +60,7 @@ func TestPlacement_OfAnEarlierReleaseIsCompleted(t *testing.T) {
 	f, ctx := newFleet(t, "a1", "b1", "c1"), t.Context()
 	a1 := f.hosts["a1"]
 	f.image("a1", "base")
-	f.vm("a1", api.CreateVM{Name: "m", Image: "base", UserData: []byte("#cloud-config\n"), VMSettings: api.VMSettings{Firmware: "uefi"}})
+	f.vm("a1", api.CreateVM{Name: "m", Image: "base", UserData: []byte("#cloud-config\n"), Firmware: "uefi"})
 	var inode scstore.Inode
 	id := a1.mustGet(t, "m").ID
 	f.try(a1.cluster.View(meta.GroupNamespace, func(s *meta.State) { inode, _ = s.Inode(id) }))

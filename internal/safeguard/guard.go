@@ -317,7 +317,7 @@ func (g *Guard) withdraw(ctx context.Context, list []keeping, is map[scstore.Vol
 }
 
 func (g *Guard) set(ctx context.Context, id scstore.VolumeID, tag meta.SettingTag, value string) error {
-	op := meta.SetSetting{Of: id, Field: meta.Setting{Tag: tag, Value: value}}
+	op := meta.SetSetting{Of: id, Tag: tag, Value: value}
 	err := control.Propose(retry.Anew(ctx), g.Log, meta.GroupNamespace, op)
 	if errors.Is(err, scstore.ErrNotFound) { // it has been removed meanwhile
 		return nil

@@ -123,7 +123,7 @@ func (sc scene) withVM(vm meta.VM) scene {
 }
 
 func subjectOf(parts map[scstore.VolumeID]part, vm *meta.VM, ids ...scstore.VolumeID) Subject {
-	s := Subject{Family: family.Family{IDs: ids, VM: vm, Name: parts[ids[0]].path}}
+	s := Subject{IDs: ids, VM: vm, Name: parts[ids[0]].path}
 	if vm != nil {
 		s.Name = vm.Name
 	}

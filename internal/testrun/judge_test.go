@@ -13,7 +13,7 @@ import (
 
 // faulty is a module whose tests fail in different ways.
 var faulty = fstest.MapFS{
-	"go.mod": {Data: []byte("module scstore\ngo 1.26\n")},
+	"go.mod": {Data: []byte("module scstore\ngo 1.27\n")},
 	"a/a_test.go": {Data: []byte(`package a
 import ("testing"; "testing/synctest")
 func bubble(t *testing.T) { synctest.Test(t, func(*testing.T) {}) }

@@ -116,7 +116,7 @@ func (t *Tracker) pass(p *Policy, b []byte, out bool, by path, now time.Duration
 		return "", false
 	}
 	if k.more && !k.later {
-		t.add(&flow{Flow: Flow{Key: k.fragments(out), Via: f.Via, Until: now + unansweredLife}}, now)
+		t.add(&flow{Key: k.fragments(out), Via: f.Via, Until: now + unansweredLife}, now)
 	}
 	return f.Via, true
 }
@@ -152,7 +152,7 @@ func (f *flow) judge(p *Policy) bool {
 // begin returns the connection of a packet that belongs to no known one, or nil. That may be an old connection:
 // this host forgets them when it restarts.
 func (t *Tracker) begin(p *Policy, k *packet, out bool, by path, now time.Duration) *flow {
-	f := &flow{Flow: Flow{Key: k.key(out), Out: out, Kind: k.kind}}
+	f := &flow{Key: k.key(out), Out: out, Kind: k.kind}
 	outside, awaited := !p.near(f.Peer) && (!p.Foreign || !by.port), now < t.awaited
 	switch {
 	case !outside:

@@ -63,7 +63,7 @@ func (f flows) ofLocked(key flowKey) *flow {
 		return f.ofLocked(flowKey{})
 	}
 	sent, received := f.totals(key.host)
-	f.byPeer[key] = &flow{Flow: Flow{Host: key.host, Peer: key.peer}, sent: sent, received: received}
+	f.byPeer[key] = &flow{Host: key.host, Peer: key.peer, sent: sent, received: received}
 	return f.byPeer[key]
 }
 

@@ -57,7 +57,7 @@ func (k *Kernel) open(underlay *Namespace) (err error) {
 		return fmt.Errorf("create its table: %w", err)
 	}
 	if err := underlay.Do(func() error {
-		link := &netlink.Vxlan{LinkAttrs: netlink.LinkAttrs{Name: vxlanDevice}, FlowBased: true, Port: VXLANPort, Learning: false}
+		link := &netlink.Vxlan{Name: vxlanDevice, FlowBased: true, Port: VXLANPort, Learning: false}
 		if err := netlink.LinkAdd(link); err != nil {
 			return fmt.Errorf("create the device %s on UDP port %d: %w", vxlanDevice, VXLANPort, err)
 		}
@@ -101,12 +101,12 @@ func bringUp(name string, mtu int) (int, error) {
 // attach runs a program for each frame that a device receives.
 func attach(device int, p *ebpf.Program) error {
 	err := netlink.QdiscAdd(&netlink.GenericQdisc{
-		QdiscAttrs: netlink.QdiscAttrs{LinkIndex: device, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT}, QdiscType: "clsact",
+		LinkIndex: device, Handle: netlink.MakeHandle(0xffff, 0), Parent: netlink.HANDLE_CLSACT, QdiscType: "clsact",
 	})
 	if err == nil {
 		err = netlink.FilterAdd(&netlink.BpfFilter{
-			FilterAttrs: netlink.FilterAttrs{LinkIndex: device, Parent: netlink.HANDLE_MIN_INGRESS, Handle: 1, Priority: 1, Protocol: unix.ETH_P_ALL},
-			Fd:          p.FD(), Name: "scstore", DirectAction: true,
+			LinkIndex: device, Parent: netlink.HANDLE_MIN_INGRESS, Handle: 1, Priority: 1, Protocol: unix.ETH_P_ALL,
+			Fd: p.FD(), Name: "scstore", DirectAction: true,
 		})
 	}
 	if err != nil {
@@ -184,7 +184,7 @@ func (p *kernelPort) open(tenant *Namespace, o TAP) error {
 		if err != nil {
 			return err
 		}
-		if err := netlink.LinkAdd(&netlink.Veth{LinkAttrs: netlink.LinkAttrs{Name: p.outer}, PeerName: o.Name, PeerNamespace: netlink.NsFd(home.file.Fd())}); err != nil {
+		if err := netlink.LinkAdd(&netlink.Veth{Name: p.outer, PeerName: o.Name, PeerNamespace: netlink.NsFd(home.file.Fd())}); err != nil {
 			return fmt.Errorf("create the pair: %w", err)
 		}
 		outer, err := bringUp(p.outer, o.MTU)

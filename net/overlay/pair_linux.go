@@ -73,10 +73,10 @@ func connect(from, to netlink.Link, mtu int) error {
 	_ = netlink.LinkSetIP6AddrGenMode(from, noIPv6Address) // it fails in a kernel without IPv6
 	if err := errors.Join(
 		netlink.LinkSetMTU(from, mtu),
-		netlink.QdiscAdd(&netlink.Ingress{QdiscAttrs: netlink.QdiscAttrs{LinkIndex: index, Handle: ingress, Parent: netlink.HANDLE_INGRESS}}),
+		netlink.QdiscAdd(&netlink.Ingress{LinkIndex: index, Handle: ingress, Parent: netlink.HANDLE_INGRESS}),
 		netlink.FilterAdd(&netlink.U32{
-			FilterAttrs: netlink.FilterAttrs{LinkIndex: index, Parent: ingress, Priority: 1, Protocol: unix.ETH_P_ALL},
-			Actions:     []netlink.Action{netlink.NewMirredAction(to.Attrs().Index)},
+			LinkIndex: index, Parent: ingress, Priority: 1, Protocol: unix.ETH_P_ALL,
+			Actions: []netlink.Action{netlink.NewMirredAction(to.Attrs().Index)},
 		}),
 	); err != nil {
 		return err

@@ -186,12 +186,13 @@ func (u *User) stream(r *tcp.ForwarderRequest) {
 	}
 }
 
-// datagrams carries those between two ports, until there were none for a while.
-func (u *User) datagrams(r *udp.ForwarderRequest) {
+// datagrams carries those between two ports, until there were none for a while. A datagram that it cannot carry is lost, and
+// counts as handled too: the stack would otherwise tell the guest that the peer's port is closed.
+func (u *User) datagrams(r *udp.ForwarderRequest) (handled bool) {
 	var events waiter.Queue
 	end, failed := r.CreateEndpoint(&events)
 	if failed != nil {
-		return
+		return true
 	}
 	guest, id := gonet.NewUDPConn(&events, end), r.ID()
 	life, evict := context.WithCancel(u.life)
@@ -218,6 +219,7 @@ func (u *User) datagrams(r *udp.ForwarderRequest) {
 		evict()
 		_ = guest.Close() // the uplink is closed
 	}
+	return true
 }
 
 func carry(to io.Writer, from io.Reader, touch func()) {

@@ -184,7 +184,7 @@ func (i *Inspector) inspect4(t *Table, n *network, p *Port, frameBytes int) Verd
 // answerAsRouter answers a packet for an address of the hosts, in the network or in a peer.
 func (i *Inspector) answerAsRouter(n *network, p *Port) Verdict {
 	if to := addr(i.ip4.DstIP); to != n.Service {
-		n = &network{Network: Network{Service: to, ServiceMAC: n.ServiceMAC}}
+		n = &network{Service: to, ServiceMAC: n.ServiceMAC}
 	}
 	switch i.ip4.Protocol {
 	case layers.IPProtocolICMPv4:
@@ -226,7 +226,7 @@ func (i *Inspector) TooLarge(t *Table, vni uint32, from MAC, frame []byte, mtu i
 	case n == nil || n.sender(from) == nil || i.decode(frame) != nil:
 	case n.sender(from) == n.uplink: // the sender is outside
 		to := &Port{MAC: from, Addr: addr(i.ip4.SrcIP)}
-		return i.refuseLarge(&network{Network: Network{Service: addr(i.ip4.DstIP), ServiceMAC: MAC(i.eth.DstMAC)}}, to, mtu)
+		return i.refuseLarge(&network{Service: addr(i.ip4.DstIP), ServiceMAC: MAC(i.eth.DstMAC)}, to, mtu)
 	case i.eth.EthernetType == layers.EthernetTypeIPv4:
 		return i.refuseLarge(n, n.byMAC.get(from), mtu)
 	case i.eth.EthernetType == layers.EthernetTypeIPv6:

@@ -45,8 +45,7 @@ func (n *Net) Request(ctx context.Context, disk scstore.StoreID, class Class, ki
 		if err == nil {
 			return answer, nil
 		}
-		var remote *RemoteError
-		if errors.As(err, &remote) {
+		if _, ok := errors.AsType[*RemoteError](err); ok {
 			return nil, err
 		}
 		if !unhandledRequest(err) {
@@ -79,8 +78,7 @@ func (e *lostError) Unwrap() error { return e.sentinel }
 func (n *Net) request(ctx context.Context, disk scstore.StoreID, h header, frame []byte) ([]byte, error) {
 	s, err := n.open(ctx, disk, h, frame)
 	if err != nil {
-		var sent *sentError
-		if errors.As(err, &sent) {
+		if sent, ok := errors.AsType[*sentError](err); ok {
 			return nil, lost(ctx, sent.err)
 		}
 		return nil, err

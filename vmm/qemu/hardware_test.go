@@ -30,7 +30,7 @@ func TestCPU_OnlyNewHardwareLeavesFamily15OfAMD(t *testing.T) {
 }
 
 func TestCPU_TheVendorsOfEmulatedModelsAreThoseOfQEMU(t *testing.T) {
-	a := abilities{Accel: vmm.Accel{Name: emulation}}
+	a := abilities{Name: emulation}
 	if err := a.ask(t.Context(), func(s session) error {
 		var models []namedModel
 		if err := s.call("query-cpu-definitions", nil, &models); err != nil || len(models) < 20 {
@@ -60,7 +60,7 @@ func TestCPU_TheVendorsOfEmulatedModelsAreThoseOfQEMU(t *testing.T) {
 // QEMU refuses to start with an option that it lacks, and the emulator has no controls against Spectre.
 func TestStart_AnEmulatorBootsAVMThatWasMadeForKVM(t *testing.T) {
 	h, s := open(t, t.TempDir()), spec(1)
-	host := &abilities{Accel: vmm.Accel{Name: emulation}}
+	host := &abilities{Name: emulation}
 	if err := host.describe(t.Context()); err != nil {
 		t.Fatal(err)
 	}

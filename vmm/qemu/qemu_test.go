@@ -117,7 +117,7 @@ func TestPark_KeepsTheRunUntilTheNextStart(t *testing.T) {
 		t.Fatal(err)
 	}
 	p := wait(t, h, vmm.Absent)
-	vm := meta.PlacedVM{VM: meta.VM{Wanted: meta.VMRunning, Run: 7, Report: meta.VMReport{Run: 7, State: meta.VMRunning}}}
+	vm := meta.PlacedVM{Wanted: meta.VMRunning, Run: 7, Report: meta.VMReport{Run: 7, State: meta.VMRunning}}
 	if here, elsewhere := vmm.Next(&vm, true, false, p), vmm.Next(&vm, false, false, p); here != vmm.Start || elsewhere != vmm.Kill {
 		t.Errorf("after %+v follows %v, and after a takeover %v", p, here, elsewhere)
 	}

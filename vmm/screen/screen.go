@@ -53,7 +53,7 @@ type relay struct {
 func (r *relay) serve(ctx context.Context, server io.ReadWriteCloser) error {
 	defer server.Close()
 	defer context.AfterFunc(ctx, func() { _ = server.Close() })() // it ends a read
-	in := &updates{message: message{from: bufio.NewReader(server)}, pixels: &r.pixels}
+	in := &updates{from: bufio.NewReader(server), pixels: &r.pixels}
 	about, err := greetServer(in.from, server)
 	if err != nil {
 		return err

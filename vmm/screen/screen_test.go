@@ -62,7 +62,7 @@ func TestFollow_AViewerOutlivesItsServer(t *testing.T) {
 			return nil, scstore.ErrClosed
 		})
 	}()
-	in := &updates{message: message{from: bufio.NewReader(viewer)}, pixels: new(atomic.Pointer[pixelFormat]), reset: true}
+	in := &updates{from: bufio.NewReader(viewer), pixels: new(atomic.Pointer[pixelFormat]), reset: true}
 	about, err := greetServer(in.from, viewer)
 	if err != nil {
 		t.Fatal(err)
@@ -119,7 +119,7 @@ func FuzzUpdates(f *testing.F) {
 	f.Add(resized([4]byte{2, 0, 1, 0}))
 	f.Add([]byte{update, 0, 0, 1, 0, 0, 0, 0, 0, 9, 0, 9, 0, 0, 0, tight, 0x40, 1, 1, 0, 0, 0, 0, 0, 0, 0, 0, 1, 7})
 	f.Fuzz(func(t *testing.T, b []byte) {
-		in := &updates{message: message{from: bytes.NewReader(b)}, pixels: new(atomic.Pointer[pixelFormat]), reset: true}
+		in := &updates{from: bytes.NewReader(b), pixels: new(atomic.Pointer[pixelFormat]), reset: true}
 		in.pixels.Store(&pixelFormat{32})
 		if whole, err := in.next(); err == nil && !bytes.HasPrefix(b, whole) {
 			t.Errorf("%x is read as %x", b, whole)

@@ -82,7 +82,7 @@ func newTree(gone func(scstore.VolumeID)) tree {
 // plant creates the root folder.
 func (t *tree) plant() {
 	t.nodes[scstore.RootFolder] = &node{
-		Inode:  scstore.Inode{ID: scstore.RootFolder, Type: scstore.FileFolder, Mode: rootMode, Links: newFolderLinks},
+		ID: scstore.RootFolder, Type: scstore.FileFolder, Mode: rootMode, Links: newFolderLinks,
 		folder: scstore.RootFolder,
 	}
 }

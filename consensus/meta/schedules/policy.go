@@ -167,7 +167,7 @@ func (r *Rules) Allows(site scstore.SiteID) bool {
 // RulesOf joins the policies of a VM and its folders. The nearest one sets the mode, the hours and the
 // priority. All rules hold: a VM cannot go to a site that one of its folders leaves out.
 func RulesOf(machine string, policy func(name string) Policy) Rules {
-	r := Rules{Policy: Policy{Name: machine, Mode: Advise, Priority: UsualPriority}}
+	r := Rules{Name: machine, Mode: Advise, Priority: UsualPriority}
 	join := func(p Policy) {
 		r.Mode, r.Hours, r.Priority = cmp.Or(p.Mode, r.Mode), cmp.Or(p.Hours, r.Hours), cmp.Or(p.Priority, r.Priority)
 		r.Near, r.Apart = append(r.Near, p.Near...), append(r.Apart, p.Apart...)

@@ -313,10 +313,8 @@ func (s *State) addBranch(v *volume, o RegisterBranch) subject.Result {
 		life = Trash
 	}
 	s.create(&volume{
-		Record: Record{
-			ID: o.Branch, Kind: KindBranch, Life: life, SizeBytes: v.SizeBytes, Base: o.ID, BasePosition: o.Fork,
-			Fence: o.Fence, Head: o.Head, Parent: o.Fork, Digest: o.Digest, CreatedAtMs: o.CreatedAtMs, DeltaBytes: o.Bytes,
-		},
+		ID: o.Branch, Kind: KindBranch, Life: life, SizeBytes: v.SizeBytes, Base: o.ID, BasePosition: o.Fork,
+		Fence: o.Fence, Head: o.Head, Parent: o.Fork, Digest: o.Digest, CreatedAtMs: o.CreatedAtMs, DeltaBytes: o.Bytes,
 		points:   []Point{{Position: o.Head, Parent: o.Fork, Digest: o.Digest}},
 		replicas: []replica{{Disk: o.Disk, AckedAt: o.Head, Holds: []scstore.Position{o.Head}}},
 	})

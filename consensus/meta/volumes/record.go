@@ -133,10 +133,9 @@ func (o CreateVolume) apply(s *State) subject.Result {
 			return subject.Result{Code: code}
 		}
 	}
-	v := &volume{Record: Record{
+	v := &volume{
 		ID: o.ID, Kind: KindVolume, Life: Live, SizeBytes: o.SizeBytes,
-		Base: o.Base, BasePosition: o.BasePosition, CreatedAtMs: o.CreatedAtMs,
-	}}
+		Base: o.Base, BasePosition: o.BasePosition, CreatedAtMs: o.CreatedAtMs}
 	s.create(v)
 	if base != nil {
 		base.addRef(Ref{Clone: o.ID, Position: o.BasePosition, Group: s.group.ID, AddedAtMs: o.CreatedAtMs})
@@ -150,10 +149,8 @@ func (o CreateImage) apply(s *State) subject.Result {
 		return subject.Result{Code: code}
 	}
 	s.create(&volume{
-		Record: Record{
-			ID: o.ID, Kind: KindImage, Life: Live, SizeBytes: o.SizeBytes,
-			Fence: o.Position.Fence, Head: o.Position, Digest: o.Digest, CreatedAtMs: o.CreatedAtMs,
-		},
+		ID: o.ID, Kind: KindImage, Life: Live, SizeBytes: o.SizeBytes,
+		Fence: o.Position.Fence, Head: o.Position, Digest: o.Digest, CreatedAtMs: o.CreatedAtMs,
 		points: []Point{{Position: o.Position, Digest: o.Digest}},
 	})
 	return subject.Result{Code: subject.CodeOK, ID: o.ID, Position: o.Position}

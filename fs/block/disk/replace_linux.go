@@ -134,8 +134,7 @@ func faultOf(err error) unix.Errno {
 	if err == nil {
 		return 0
 	}
-	var errno unix.Errno
-	if errors.As(err, &errno) {
+	if errno, ok := errors.AsType[unix.Errno](err); ok {
 		if errno == unix.ENOENT || errno == unix.ENOTDIR {
 			return 0
 		}

@@ -49,7 +49,7 @@ func (m *Memory) add(n fusefs.New) *inode {
 	m.last++
 	var id fusefs.ID
 	binary.BigEndian.PutUint64(id[8:], m.last)
-	i := &inode{Attr: fusefs.Attr{ID: id, Mode: n.Mode, UID: n.UID, GID: n.GID, Rdev: n.Rdev, Target: n.Target, Size: int64(len(n.Target))}}
+	i := &inode{ID: id, Mode: n.Mode, UID: n.UID, GID: n.GID, Rdev: n.Rdev, Target: n.Target, Size: int64(len(n.Target))}
 	if i.isFolder() {
 		i.entries = map[string]fusefs.ID{}
 	}

@@ -31,7 +31,7 @@ func fuzzList[T any](f *testing.F, parse func([]byte) ([]T, bool), seed ...T) {
 }
 
 func FuzzPage(f *testing.F) {
-	fuzzList(f, parsePage, entry{Extent: scstore.Extent{Count: 1 << 30}}, entry{scstore.Extent{First: 1 << 30, Count: 6}, 250, someRef})
+	fuzzList(f, parsePage, entry{Count: 1 << 30}, entry{scstore.Extent{First: 1 << 30, Count: 6}, 250, someRef})
 }
 
 func FuzzDirectory(f *testing.F) {
@@ -64,7 +64,8 @@ func FuzzPacks(f *testing.F) { fuzzList(f, parsePacks, packInfo{someRef, 9}) }
 
 func FuzzManifest(f *testing.F) {
 	runs := []Run{{someRef, someRef, []Ref{someRef}, 3}}
-	f.Add(sure(json.Marshal(Manifest{Label: Label{Kind: KindVM}, Disks: []Disk{{SizeBytes: 4096, Runs: runs, Bases: []Base{{Runs: runs}}, Boot: someRef}}}))(f))
+	f.Add(sure(json.Marshal(Manifest{Kind: KindVM,
+		Disks: []Disk{{SizeBytes: 4096, Runs: runs, Bases: []Base{{Runs: runs}}, Boot: someRef}}}))(f))
 	f.Fuzz(func(t *testing.T, plain []byte) {
 		if m, ok := parseManifest(plain); ok {
 			if _, again := parseManifest(sure(json.Marshal(m))(t)); !again {
@@ -76,7 +77,7 @@ func FuzzManifest(f *testing.F) {
 
 // A ledger is written by somebody who has the key, and may say anything. The plan must still spare every backup that is not chosen.
 func FuzzCheckpoint(f *testing.F) {
-	one, other := Backup{Stamp: Stamp{Attempt: Attempt{ID: ID{7, 1}}}}, Backup{Stamp: Stamp{Attempt: Attempt{ID{7, 2}, 7}}}
+	one, other := Backup{ID: ID{7, 1}}, Backup{Attempt: Attempt{ID{7, 2}, 7}}
 	f.Add(sure(json.Marshal(checkpoint{Kept: []Backup{one}, Deleting: []Backup{other}, Settled: watermarks{other.ID}, EndPage: 1}))(f))
 	f.Fuzz(func(t *testing.T, plain []byte) {
 		e := &evidence{manifests: map[string][]target.Object{}, packs: map[string][]target.Object{}, packIDs: map[string]PackID{}, read: map[Backup]reading{}}

@@ -222,7 +222,7 @@ func (a *Archive) scan(ctx context.Context, r openRun, window scstore.Extent) cu
 			p := ahead[0]
 			ahead = ahead[1:]
 			if p.damage != nil {
-				return piece{entry: entry{Extent: p.Clamp(window)}, lost: p.damage}, nil
+				return piece{Extent: p.Clamp(window), lost: p.damage}, nil
 			}
 			entries = overlapping(p.entries, window, func(e *entry) scstore.Extent { return e.Extent })
 		}

@@ -98,7 +98,7 @@ func (w *Writer) pieces(ctx context.Context, m *merge, source Source) cursor {
 	return func() (piece, error) {
 		p, err := next()
 		if m.retired[p.Frame.Pack] {
-			p = piece{entry: entry{Extent: p.Extent}, fresh: true}
+			p = piece{Extent: p.Extent, fresh: true}
 		}
 		return p, err
 	}
@@ -118,7 +118,7 @@ func changesOf(ctx context.Context, source Source) cursor {
 		if list = list[1:]; !order.next(p.Extent) {
 			return piece{}, fmt.Errorf("the changes of a volume are out of order at block %d: %w", p.First, scstore.ErrInvalid)
 		}
-		return piece{entry: entry{Extent: p.Extent}, fresh: p.State != scstore.PieceHole}, nil
+		return piece{Extent: p.Extent, fresh: p.State != scstore.PieceHole}, nil
 	}
 }
 

@@ -70,7 +70,7 @@ func (w *runWriter) addBlocks(ctx context.Context, e scstore.Extent) error {
 	w.progress.read(int64(bytes))
 	for block := range slices.Chunk(w.buffer, scstore.BlockSize) {
 		_, zeros := scstore.LeadingBlocks(block)
-		p := piece{entry: entry{Extent: scstore.Extent{First: e.First, Count: 1}}, fresh: !zeros}
+		p := piece{First: e.First, Count: 1, fresh: !zeros}
 		if err := w.append(ctx, p, block); err != nil {
 			return err
 		}

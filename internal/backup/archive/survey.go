@@ -24,11 +24,11 @@ type surveyor struct {
 }
 
 func (a *Archive) newSurveyor(series SeriesID, o *PruneOptions) *surveyor {
-	return &surveyor{archive: a, series: series, runs: map[Ref][]packInfo{}, evidence: evidence{
+	return &surveyor{archive: a, series: series, runs: map[Ref][]packInfo{},
 		expected: o.Expected, finished: o.Finished, ended: setOf(o.Ended), running: setOf(o.Running), forgiving: o.Rebuild,
 		orphaned:  o.Orphaned,
-		manifests: map[string][]target.Object{}, packs: map[string][]target.Object{}, packIDs: map[string]PackID{}, read: map[Backup]reading{},
-	}}
+		manifests: map[string][]target.Object{}, packs: map[string][]target.Object{}, packIDs: map[string]PackID{},
+		read: map[Backup]reading{}}
 }
 
 // survey lists packs before it reads the ledger. So the backup of each listed pack is known, or has not been entered yet.

@@ -63,7 +63,7 @@ type difference struct{ from, to content }
 
 func (d difference) Changes(_ context.Context, start scstore.BlockIndex) (list []scstore.Piece, _ error) {
 	for i := int(start); i < len(d.to) && len(list) < 100; i++ {
-		p := scstore.Piece{Extent: scstore.Extent{First: scstore.BlockIndex(i), Count: 1}, State: scstore.PieceData}
+		p := scstore.Piece{First: scstore.BlockIndex(i), Count: 1, State: scstore.PieceData}
 		if d.to[i] == 0 && i%16 > 1 {
 			p.State = scstore.PieceHole
 		}

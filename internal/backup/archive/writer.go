@@ -98,7 +98,7 @@ func (p *progress) skip(blocks uint64) {
 
 // NewWriter begins a backup.
 func (a *Archive) NewWriter(o WriteOptions) *Writer {
-	attempt := Attempt{ID: ID{Session: newSession(), Number: 1}}
+	attempt := Attempt{Session: newSession(), Number: 1}
 	if d := o.Draft; d != nil {
 		attempt.Number, attempt.ParentSession = d.Backup.Number+1, d.Backup.Session
 	} else if p := o.Parent; p != nil {

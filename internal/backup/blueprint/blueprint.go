@@ -55,7 +55,7 @@ func Of(vm *meta.VM, cards []network.Card, names *meta.State) Blueprint {
 // rulesOf returns the operations that give the VM with a name a policy of the scheduler, and settings.
 func rulesOf(name string, p schedules.Policy, settings []meta.Setting) (ops []meta.Op) {
 	if p.Name = name; !p.IsZero() {
-		ops = append(ops, schedules.SetPolicyBy{SetPolicy: schedules.SetPolicy{Policy: p}})
+		ops = append(ops, schedules.SetPolicyBy{Policy: p})
 	}
 	for _, f := range settings {
 		ops = append(ops, meta.SetSetting{Of: meta.SettingsOfVM(name), Field: f})
@@ -99,7 +99,7 @@ func cardOf(c network.Card) Card {
 func encodeRules(n *meta.Network, wanted func(meta.Rule) bool) (b []byte) {
 	for _, r := range n.Rules {
 		if wanted(r) {
-			b = append(b, EncodeOps(meta.SetRuleWide{SetRule: meta.SetRule{Network: n.Name, Rule: r}})...)
+			b = append(b, EncodeOps(meta.SetRuleWide{Network: n.Name, Rule: r})...)
 		}
 	}
 	return b

@@ -51,7 +51,7 @@ func (b Builder) CreateVM(ctx context.Context, m *Machine, g meta.GroupID) error
 	if err := b.propose(ctx, g, meta.Definition(vm)...); err != nil {
 		return err
 	}
-	if err := b.propose(ctx, meta.GroupNamespace, meta.NameVM{VMName: meta.VMName{Name: vm.Name, ID: vm.ID, Group: g}}); err != nil {
+	if err := b.propose(ctx, meta.GroupNamespace, meta.NameVM{Name: vm.Name, ID: vm.ID, Group: g}); err != nil {
 		return err
 	}
 	if err := b.propose(ctx, meta.GroupNamespace, rulesOf(vm.Name, m.policy, m.settings)...); err != nil {

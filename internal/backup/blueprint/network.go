@@ -69,7 +69,7 @@ func (b Builder) PutNetwork(ctx context.Context, n Network, former []string) err
 	}
 	var ops []meta.Op
 	if now.Name == "" {
-		ops, err = append(ops, meta.SetOriginal{Network: n.Name, Original: meta.Original{VNI: n.VNI}}), b.createNetwork(ctx, n)
+		ops, err = append(ops, meta.SetOriginal{Network: n.Name, VNI: n.VNI}), b.createNetwork(ctx, n)
 	} else if now.Gateway != n.Gateway {
 		ops = append(ops, meta.SetGateway{Network: n.Name, On: n.Gateway})
 	}
@@ -95,7 +95,7 @@ func (b Builder) PutNetwork(ctx context.Context, n Network, former []string) err
 	}
 	for _, r := range now.Rules {
 		if isOfGroup(r) && obsolete[ruleID(r)] {
-			ops = append(ops, meta.SetRuleWide{SetRule: meta.SetRule{Network: n.Name, Rule: r, Remove: true}})
+			ops = append(ops, meta.SetRuleWide{Network: n.Name, Rule: r, Remove: true})
 		}
 	}
 	return b.propose(ctx, meta.GroupNamespace, ops...)
@@ -118,5 +118,5 @@ func isOfGroup(r meta.Rule) bool {
 // addRule returns the operation that adds a rule. Only an admin of the cluster can let guests reach hosts.
 func addRule(ctx context.Context, network string, r meta.Rule) meta.Op {
 	r.Opens = r.Opens && caller.NeedCluster(ctx, scstore.RoleAdmin) == nil
-	return meta.SetRuleWide{SetRule: meta.SetRule{Network: network, Rule: r}}
+	return meta.SetRuleWide{Network: network, Rule: r}
 }

@@ -133,7 +133,7 @@ func (a tokens) add(ctx context.Context, u accounts.User, parent *accounts.Token
 		if _, derived := op.(accounts.DeriveToken); !derived {
 			plain.Token.Parent = accounts.Digest{}
 		}
-		op, propose = accounts.AddScopedToken{DeriveToken: accounts.DeriveToken{AddToken: plain}}, a.create
+		op, propose = accounts.AddScopedToken{AddToken: plain}, a.create
 	}
 	err := propose(ctx, op)
 	if errors.Is(err, scstore.ErrNoSpace) {

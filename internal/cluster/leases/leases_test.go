@@ -28,7 +28,7 @@ func TestExpire_CountsOnlyTheTimeOfThisLeader(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		log := fakeLog{meta.NewGroup(meta.GroupNamespace)}
 		token := meta.AddToken{Hash: meta.TokenHash{1}, Site: "a", LeaseMs: 3000}
-		for _, op := range []meta.Op{meta.SetSite{Site: meta.Site{Name: "a"}}, token} {
+		for _, op := range []meta.Op{meta.SetSite{Name: "a"}, token} {
 			if _, err := log.Propose(t.Context(), meta.GroupNamespace, op); err != nil {
 				t.Fatal(err)
 			}

@@ -24,7 +24,7 @@ type fake struct {
 func newFake(t *testing.T, knows meta.Level) (*Raiser, *fake) {
 	t.Helper()
 	f := &fake{state: meta.NewGroup(meta.GroupNamespace), knows: knows}
-	f.apply(t, meta.SetSite{Site: meta.Site{Name: "a"}})
+	f.apply(t, meta.SetSite{Name: "a"})
 	f.apply(t, meta.AddHost{Disk: self, Name: "self", Site: "a"})
 	f.apply(t, meta.AddHost{Disk: other, Name: "other", Site: "a"})
 	return New(self, f, f, slog.New(slog.DiscardHandler)), f

@@ -26,8 +26,8 @@ func TestDescribe_HidesSecrets(t *testing.T) {
 	var token meta.AddToken
 	copy(token.Hash[:], secret)
 	for _, op := range []meta.Op{
-		accounts.AddUser{Name: "ann", Password: secret}, annex.Put{Entry: annex.Entry{Key: secret, Value: secret}}, exposed, token,
-		meta.CreateVM{VM: meta.VM{Arguments: secret}}, meta.SetXattr{Value: secret}, meta.SetMemo{Text: secret},
+		accounts.AddUser{Name: "ann", Password: secret}, annex.Put{Key: secret, Value: secret}, exposed, token,
+		meta.CreateVM{Arguments: secret}, meta.SetXattr{Value: secret}, meta.SetMemo{Text: secret},
 	} {
 		groups, err := Describe(logOf(op, meta.Result{}), nil, "")
 		if text := fmt.Sprint(groups); err != nil || strings.Contains(text, secret) || !strings.Contains(text, hidden) {

@@ -289,11 +289,11 @@ func (c *olderCalls) answer(ctx context.Context, w io.Writer, what call) error {
 	out := &answerWriter{w: w}
 	defer out.end()
 	ctx = retry.Begin(ctx, time.Duration(what.LimitMs)*time.Millisecond, func(what string) {
-		_ = out.write(answer{Line: api.Line{Waiting: what}}, 0) // ctx ends if the caller is gone
+		_ = out.write(answer{Waiting: what}, 0) // ctx ends if the caller is gone
 	})
 	var a answer
 	progress := func(done, total int64) {
-		_ = out.write(answer{Line: api.Line{DoneBytes: done, TotalBytes: total}}, forwardLineEvery) // the same
+		_ = out.write(answer{DoneBytes: done, TotalBytes: total}, forwardLineEvery) // the same
 	}
 	var err error
 	switch what.Method {
@@ -344,7 +344,7 @@ func (c *olderCalls) answer(ctx context.Context, w io.Writer, what call) error {
 	}
 	if err != nil {
 		e, _ := api.NewError(err)
-		a = answer{Line: api.Line{Error: &e}}
+		a = answer{Error: &e}
 	}
 	return out.write(a, 0)
 }
@@ -378,5 +378,5 @@ func (o *answerWriter) end() {
 // refuse answers with an error.
 func refuse(w io.Writer, err error) error {
 	e, _ := api.NewError(err)
-	return json.NewEncoder(w).Encode(answer{Line: api.Line{Error: &e}})
+	return json.NewEncoder(w).Encode(answer{Error: &e})
 }

@@ -117,7 +117,7 @@ func (p *Placer) learnOffers(ctx context.Context, v *View, patience time.Duratio
 // So are those that emulate, if one of the others has KVM and accel says that the VM's own host has it: they would
 // take from every guest on KVM what the emulator lacks. Hosts that lacked a wanted part are asked again.
 func (p *Placer) OffersFor(ctx context.Context, name, accel string, wanted []string) (list [][]string) {
-	v := p.viewFor(&Query{Request: schedule.Request{Machine: name}, New: &schedule.Machine{}, Copy: true})
+	v := p.viewFor(&Query{Machine: name, New: &schedule.Machine{}, Copy: true})
 	rules := v.subject().Rules
 	allowed := func(h *schedule.Host) bool { return rules.Allows(h.Site) && h.Mark != meta.MarkLeaving }
 	p.learnOffers(ctx, v, probePatience, wanted, allowed)

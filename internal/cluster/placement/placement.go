@@ -121,7 +121,7 @@ func (p *Placer) Place(ctx context.Context, q Query) (Choice, error) {
 func (p *Placer) Admit(host meta.HostID, name string, sites []meta.SiteID, isVM bool) error {
 	m := &schedule.Machine{Data: true} // the host itself knows best whether it has a hypervisor
 	m.Rules.Sites, m.Rules.Confined = sites, len(sites) > 0
-	return p.check(host, Query{Request: schedule.Request{Machine: name, Purpose: schedule.Create, IgnoreAffinity: !isVM}, New: m})
+	return p.check(host, Query{Machine: name, Purpose: schedule.Create, IgnoreAffinity: !isVM, New: m})
 }
 
 // Evacuation ranks the hosts for all VMs at a place, by name. Errors: ErrNotFound if there is no such place.
@@ -199,7 +199,7 @@ func (v *View) CheckPlace(place string) error {
 // PlaceVM is that of api.VMService.
 func (p *Placer) PlaceVM(ctx context.Context, req api.PlaceVM) (out api.Places, err error) {
 	_, prefer, _ := strings.Cut(req.Prefer, "/")
-	q := Query{Request: schedule.Request{Machine: req.Name, Purpose: schedule.Migrate, To: req.To, Prefer: prefer}, Pending: req.Pending}
+	q := Query{Machine: req.Name, Purpose: schedule.Migrate, To: req.To, Prefer: prefer, Pending: req.Pending}
 	if req.Soft {
 		q.SoftNear, q.SoftApart = req.Near, req.Apart
 	} else {
@@ -245,7 +245,7 @@ func (p *Placer) Confirm(ctx context.Context, host meta.HostID) error {
 // Allows returns why the records do not allow a host to take a volume over, with its VM if it has one. Errors: those of
 // Ranking.Err.
 func (p *Placer) Allows(host meta.HostID, id scstore.VolumeID) error {
-	q := Query{Request: schedule.Request{Purpose: schedule.Migrate}, Volume: id, OwnerAnswers: true}
+	q := Query{Purpose: schedule.Migrate, Volume: id, OwnerAnswers: true}
 	p.namespace(func(s *meta.State) {
 		inode, _ := s.Inode(id)
 		q.Group = inode.Group

@@ -40,7 +40,7 @@ func (p *Placer) RefreshOffers(ctx context.Context, answers func(meta.HostID) bo
 }
 
 func (p *Placer) succession(id scstore.VolumeID, g meta.GroupID, holders []meta.HostID) (*View, schedule.Request) {
-	q := Query{Request: schedule.Request{Purpose: schedule.Recover}, Volume: id, Group: g, OwnerAnswers: true, unmeasured: true, alone: len(holders) < 2}
+	q := Query{Purpose: schedule.Recover, Volume: id, Group: g, OwnerAnswers: true, unmeasured: true, alone: len(holders) < 2}
 	p.namespace(func(s *meta.State) { q.Machine, _ = s.Path(id) })
 	v := p.viewFor(&q)
 	v.subject().Behind = nil // it changes with every epoch

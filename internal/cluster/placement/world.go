@@ -272,13 +272,13 @@ func follows(s *meta.State, id scstore.VolumeID, disk meta.HostID) bool {
 // CheckSites returns an error unless the rules of a volume, and of its VM if it has one, allow data at some sites.
 // Errors: ErrInvalid.
 func (p *Placer) CheckSites(id scstore.VolumeID, g meta.GroupID, name string, sites []meta.SiteID) error {
-	q := Query{Request: schedule.Request{Machine: name}, Volume: id, Group: g}
+	q := Query{Machine: name, Volume: id, Group: g}
 	m, _ := p.subject(p.hosts(), &q)
 	return m.CheckSites(sites)
 }
 
 // AllowedSites returns a function that reports whether those rules allow data at a site.
 func (p *Placer) AllowedSites(id scstore.VolumeID, g meta.GroupID, name string) func(meta.SiteID) bool {
-	m, _ := p.subject(p.hosts(), &Query{Request: schedule.Request{Machine: name}, Volume: id, Group: g})
+	m, _ := p.subject(p.hosts(), &Query{Machine: name, Volume: id, Group: g})
 	return m.Rules.Allows
 }

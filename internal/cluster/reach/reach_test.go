@@ -23,9 +23,8 @@ type fakeNet struct {
 }
 
 func (n *fakeNet) Status() []quicnet.PeerStatus {
-	peer := quicnet.PeerStatus{Peer: quicnet.Peer{Disk: near}, Links: 1}
-	peer.ReceivedBytes = n.received
-	return []quicnet.PeerStatus{peer, {Peer: quicnet.Peer{Disk: lost}}}
+	peer := quicnet.PeerStatus{Disk: near, Links: 1, ReceivedBytes: n.received}
+	return []quicnet.PeerStatus{peer, {Disk: lost}}
 }
 
 func (n *fakeNet) Request(ctx context.Context, to scstore.StoreID, _ quicnet.Class, _ quicnet.Kind, payload []byte) ([]byte, error) {

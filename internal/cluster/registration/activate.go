@@ -15,8 +15,8 @@ import (
 func (r *Registrar) Establish(ctx context.Context) error {
 	p := r.o.File.Get()
 	ops := []meta.Op{
-		meta.SetCluster{Cluster: meta.Cluster{ID: meta.ClusterID(p.Cluster), Incarnation: p.Incarnation}},
-		meta.SetSite{Site: meta.Site{Name: p.Site}},
+		meta.SetCluster{ID: meta.ClusterID(p.Cluster), Incarnation: p.Incarnation},
+		meta.SetSite{Name: p.Site},
 		meta.AddHost{
 			Disk: r.o.Self, Name: p.Host, Site: p.Site, Witness: p.Witness, Fingerprint: r.o.Fingerprint(), Addresses: r.o.Addresses,
 		},
@@ -66,7 +66,7 @@ func (r *Registrar) activate(ctx context.Context) error {
 		return err
 	}
 	if r.o.File.Get().Stage == clusterfile.StageNew {
-		_, err := r.propose(ctx, meta.SetSite{Site: meta.Site{Name: site, Voters: []meta.HostID{r.o.Self}}})
+		_, err := r.propose(ctx, meta.SetSite{Name: site, Voters: []meta.HostID{r.o.Self}})
 		return err
 	}
 	return nil

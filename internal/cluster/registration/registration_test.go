@@ -36,7 +36,7 @@ func newFake(t *testing.T) *fake {
 	for _, g := range groups.All() {
 		f.states[g] = meta.NewGroup(g)
 	}
-	f.apply(meta.SetSite{Site: meta.Site{Name: "a"}})
+	f.apply(meta.SetSite{Name: "a"})
 	f.apply(meta.AddHost{Disk: self.Disk(), Name: "self", Site: "a"})
 	f.apply(meta.AllocReplica{Group: meta.GroupNamespace, Disk: self.Disk()})
 	return f
@@ -137,7 +137,7 @@ func TestStep_WithoutALeaderOnlyARefusalInThisIncarnationEndsTheHost(t *testing.
 	} {
 		f := newFake(t)
 		f.leaderless, f.content.Incarnation = true, row.incarnation
-		f.peers = []quicnet.PeerStatus{{Peer: quicnet.Peer{Disk: other}, LastErr: row.last}}
+		f.peers = []quicnet.PeerStatus{{Disk: other, LastErr: row.last}}
 		f.step(f.registrar(false), false, nil)
 		if !errors.Is(f.failure, row.want) {
 			t.Errorf("%s: got %v, want %v", what, f.failure, row.want)

@@ -323,11 +323,11 @@ func TestRead_FollowsATakeover(t *testing.T) {
 	v := volume(meta.ModeSync, "")
 	step("a1", "no copy, everything", meta.SetLevel{Level: meta.LevelPromises}, meta.AdmitDisk{Disk: "a1", Site: "a"}, meta.AdmitDisk{Disk: "b1", Site: "b"},
 		meta.CreateVolume{ID: id, SizeBytes: scstore.BlockSize}, meta.OpenFence{ID: id, Holder: "a1"}, meta.CommitEpoch{ID: id, Fence: 1, Epoch: 1},
-		meta.Protect{SetPlacement: meta.SetPlacement{ID: id, Placement: v.Placement}, Timing: v.Protection.Timing}, meta.AcceptLease{ID: id, Fence: 1, Revision: 2})
+		meta.Protect{ID: id, Placement: v.Placement, Timing: v.Protection.Timing}, meta.AcceptLease{ID: id, Fence: 1, Revision: 2})
 	step("a1", "promote, b1, recent", meta.Complete{Disk: "b1", Seq: 1, ID: id, Position: head})
 	step("a1", "taken over, b1, bounded, 8000", meta.BoundLag{ID: id, Fence: 1, Disk: "b1", WithinMs: 8000, Revision: 2, Renewal: 1})
 	step("a1", "taken over, b1, unflushed", meta.SyncDisk{ID: id, Fence: 1, Disk: "b1", Synced: true})
-	step("a1", "promote, b1, unflushed", meta.Maintain{Disk: "a1", Maintenance: meta.Maintenance{ForMs: 1000}})
+	step("a1", "promote, b1, unflushed", meta.Maintain{Disk: "a1", ForMs: 1000})
 	step("", "taken over, b1, unflushed", meta.Maintain{Disk: "a1"}, meta.TakeOver{ID: id, Fence: 1, N: 1})
-	step("b1", "promote, a1, recent", meta.Succeed{Promote: meta.Promote{ID: id, Fence: 2, Position: head, Holder: "b1"}, Lossless: true})
+	step("b1", "promote, a1, recent", meta.Succeed{ID: id, Fence: 2, Position: head, Holder: "b1", Lossless: true})
 }

@@ -33,7 +33,7 @@ func (n namespace) apply(t *testing.T, ops ...meta.Op) {
 func twoHosts(t *testing.T) namespace {
 	t.Helper()
 	n := namespace{meta.NewGroup(meta.GroupNamespace)}
-	n.apply(t, meta.SetSite{Site: meta.Site{Name: "x"}},
+	n.apply(t, meta.SetSite{Name: "x"},
 		meta.AddHost{Disk: storeA.Disk(), Name: "a", Site: "x"}, meta.AllocReplica{Group: meta.GroupNamespace, Disk: storeA.Disk()},
 		meta.AddHost{Disk: storeB.Disk(), Name: "b", Site: "x"}, meta.AllocReplica{Group: meta.GroupNamespace, Disk: storeB.Disk()})
 	return n

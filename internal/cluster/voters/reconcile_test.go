@@ -37,7 +37,7 @@ func newFake(t *testing.T, hosts, voting int) *fake {
 	f := &fake{t: t, state: meta.NewGroup(meta.GroupNamespace), alone: voting == 1}
 	f.members = consensus.Members{Voters: map[consensus.ReplicaID]scstore.StoreID{}, NonVoting: map[consensus.ReplicaID]scstore.StoreID{}}
 	f.apply(meta.SetLevel{Level: meta.MaxLevel})
-	f.apply(meta.SetSite{Site: meta.Site{Name: "a"}})
+	f.apply(meta.SetSite{Name: "a"})
 	for n := 1; n <= hosts; n++ {
 		id := storeOf(n).Disk()
 		f.apply(meta.AddHost{Disk: id, Name: fmt.Sprint("host-", n), Site: "a"})
@@ -70,7 +70,7 @@ func (f *fake) apply(op meta.Op) meta.Result {
 
 func (f *fake) record(voters ...int) {
 	f.t.Helper()
-	f.apply(meta.SetSite{Site: meta.Site{Name: "a", Voters: hostsOf(voters...)}})
+	f.apply(meta.SetSite{Name: "a", Voters: hostsOf(voters...)})
 }
 
 func (f *fake) change(format string, args ...any) error {

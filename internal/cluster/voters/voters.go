@@ -123,7 +123,7 @@ func (m *Manager) changes(v *view.View) (ops []meta.Op) {
 	for _, site := range v.Sites {
 		here := slices.DeleteFunc(slices.Clone(chosen), func(host meta.HostID) bool { return v.Hosts[host].Site != site.Name })
 		if len(chosen) > 0 && !slices.Equal(here, site.Voters) {
-			ops = append(ops, meta.SetSite{Site: meta.Site{Name: site.Name, Voters: here}})
+			ops = append(ops, meta.SetSite{Name: site.Name, Voters: here})
 		}
 	}
 	return ops

@@ -84,7 +84,7 @@ func (f *Finder) Rescues(host meta.HostID) (list []Dependent) {
 				tenure, _ := s.Holder(r.ID)
 				lost := tenure.Holder != host && silent[tenure.Holder] || tenure.Phase == meta.PhaseRevoked
 				if lost && r.Kind == meta.KindVolume && !r.InTrash && hasBestCopy(s.Replicas(r.ID), host, silent) {
-					list = append(list, Dependent{Dependent: api.Dependent{Kind: api.DependsCopy}, Volume: r.ID, Group: g})
+					list = append(list, Dependent{Kind: api.DependsCopy, Volume: r.ID, Group: g})
 				}
 			}
 		})
@@ -294,7 +294,7 @@ type query struct {
 }
 
 func (q *query) add(kind api.DependentKind, name string, id scstore.VolumeID, g meta.GroupID) *Dependent {
-	q.list = append(q.list, Dependent{Dependent: api.Dependent{Kind: kind, Name: name}, Volume: id, Group: g})
+	q.list = append(q.list, Dependent{Kind: kind, Name: name, Volume: id, Group: g})
 	return &q.list[len(q.list)-1]
 }
 

@@ -28,8 +28,8 @@ func (st *stage) restore(ctx context.Context, sub *subject, req api.Drill) error
 			continue
 		}
 		name := st.nameOfCopy(n.Name, n.VNI)
-		isolated := meta.CreateIsolated{CreateNetwork: meta.CreateNetwork{Name: name, Subnet: n.Subnet, MTU: n.MTU, CreatedAtMs: wallclock.Now().UnixMilli()}}
-		if err := st.propose(ctx, meta.GroupNamespace, isolated, meta.SetOriginal{Network: name, Original: meta.Original{Name: n.Name, VNI: n.VNI}}); err != nil {
+		isolated := meta.CreateIsolated{Name: name, Subnet: n.Subnet, MTU: n.MTU, CreatedAtMs: wallclock.Now().UnixMilli()}
+		if err := st.propose(ctx, meta.GroupNamespace, isolated, meta.SetOriginal{Network: name, Name: n.Name, VNI: n.VNI}); err != nil {
 			return err
 		}
 		st.copies[n.Name] = name

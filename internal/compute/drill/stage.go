@@ -174,8 +174,8 @@ func (st *stage) createClone(ctx context.Context, sub *subject, vm meta.VM, card
 		return err
 	}
 	sub.clone = vm
-	stays := schedules.SetPolicy{Policy: schedules.Policy{Name: vm.Name, Mode: schedules.Off}}
-	return st.propose(ctx, meta.GroupNamespace, meta.NameVM{VMName: meta.VMName{Name: vm.Name, ID: vm.ID, Group: sub.cloneGroup}}, stays)
+	stays := schedules.SetPolicy{Name: vm.Name, Mode: schedules.Off}
+	return st.propose(ctx, meta.GroupNamespace, meta.NameVM{Name: vm.Name, ID: vm.ID, Group: sub.cloneGroup}, stays)
 }
 
 // clear removes all that a drill of this host has made.

@@ -19,7 +19,7 @@ import (
 // ChangeVM changes the record of a VM, and its process as far as that is possible while it runs.
 func (m *Manager) ChangeVM(ctx context.Context, name string, req api.ChangeVM) (api.VM, error) {
 	return atOwner(ctx, m, "change", name, true, func(ctx context.Context, vm *record) (api.VM, error) {
-		c := &changing{draft: draft{Manager: m, vm: vm.Clone(), group: vm.group}, was: vm, req: &req}
+		c := &changing{Manager: m, vm: vm.Clone(), group: vm.group, was: vm, req: &req}
 		if err := c.run(ctx); err != nil {
 			return api.VM{}, err
 		} else if req.DryRun {
@@ -121,7 +121,7 @@ func (c *changing) checkGuest(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	want, err := c.specWith(&record{PlacedVM: meta.PlacedVM{VM: c.vm}, group: c.group}, c.cards)
+	want, err := c.specWith(&record{VM: c.vm, group: c.group}, c.cards)
 	if _, ok := now.Without(want); err == nil && !ok {
 		return c.errSATA()
 	}
@@ -230,7 +230,7 @@ func (c *changing) carryOut(ctx context.Context) error {
 	}
 	now, err := c.running(ctx, c.was)
 	if err == nil {
-		err = c.checkWriters(ctx, &record{PlacedVM: meta.PlacedVM{VM: c.vm}})
+		err = c.checkWriters(ctx, &record{VM: c.vm})
 	}
 	if err == nil {
 		err = c.prepare(ctx)
@@ -248,7 +248,7 @@ func (c *changing) carryOut(ctx context.Context) error {
 
 // plug changes the record between the removal and the addition of devices.
 func (c *changing) plug(ctx context.Context, p vmm.Process, now vmm.Spec) error {
-	next := &record{PlacedVM: meta.PlacedVM{VM: c.vm}, group: c.group}
+	next := &record{VM: c.vm, group: c.group}
 	want, err := c.specWith(next, c.cards)
 	if err == nil {
 		err = c.fetchCD(ctx, want.CD)

@@ -120,7 +120,7 @@ func (m *making) inheritRules(ctx context.Context, from []network.Card) (err err
 
 // inheritSites keeps a clone, which has the data of its source, at the sites to which that is confined.
 func (m *making) inheritSites(ctx context.Context, from schedules.Policy) error {
-	op := schedules.SetPolicy{Policy: schedules.Policy{Name: m.vm.Name, Sites: from.Sites, By: schedules.Ranks{Sites: from.By.Sites}}}
+	op := schedules.SetPolicy{Name: m.vm.Name, Sites: from.Sites, By: schedules.Ranks{Sites: from.By.Sites}}
 	switch {
 	case len(from.Sites) == 0:
 		return nil

@@ -40,7 +40,7 @@ func (m *Manager) CreateVM(ctx context.Context, req api.CreateVM) (out api.VM, e
 			return out, err
 		}
 	}
-	vm := &making{draft: draft{Manager: m}, req: &req}
+	vm := &making{Manager: m, req: &req}
 	if err := vm.create(retry.Ensure(ctx)); err != nil {
 		vm.undo(ctx)
 		return api.VM{}, fmt.Errorf("create virtual machine %q: %w", req.Name, err)

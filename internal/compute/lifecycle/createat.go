@@ -37,12 +37,12 @@ func (m *Manager) hostFor(ctx context.Context, req *api.CreateVM) (meta.HostID, 
 		return "", scstore.Hint(fmt.Errorf("a site cannot be chosen for a clone, or for a VM with existing volumes: %w", scstore.ErrInvalid),
 			"create the VM without a site, and then migrate it")
 	}
-	if err := (&making{draft: draft{Manager: m}, req: req}).checkName(ctx); err != nil {
+	if err := (&making{Manager: m, req: req}).checkName(ctx); err != nil {
 		return "", err
 	}
 	c, err := m.Placer.Place(ctx, placement.Query{
-		Request: schedule.Request{Machine: req.Name, Purpose: schedule.Create, To: req.At},
-		New:     &schedule.Machine{Runs: true, CPUs: req.CPUs, MemoryBytes: req.MemoryBytes},
+		Machine: req.Name, Purpose: schedule.Create, To: req.At,
+		New: &schedule.Machine{Runs: true, CPUs: req.CPUs, MemoryBytes: req.MemoryBytes},
 	})
 	if err != nil {
 		return "", err

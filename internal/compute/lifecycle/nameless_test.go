@@ -53,7 +53,7 @@ func TestNameless_OnlySuspectsAreRead(t *testing.T) {
 		apply(g, meta.CreateVolume{ID: scstore.VolumeID{n}, SizeBytes: 1 << 20})
 		apply(g, meta.CreateVM{VM: vm})
 		if n > 1 {
-			apply(meta.GroupNamespace, meta.NameVM{VMName: meta.VMName{Name: vm.Name, ID: vm.ID, Group: g}})
+			apply(meta.GroupNamespace, meta.NameVM{Name: vm.Name, ID: vm.ID, Group: g})
 		}
 	}
 	want(3, 1)

@@ -19,7 +19,7 @@ const seedSuffix = ".seed"
 // seed creates the volume with the VM's seed, if it needs one. cloud-init does not run without
 // it. Precondition: the VM has its disks and cards.
 func (m *making) seed(ctx context.Context, content seed.Content) error {
-	spec, err := m.spec(&record{PlacedVM: meta.PlacedVM{VM: m.vm}, group: m.group})
+	spec, err := m.spec(&record{VM: m.vm, group: m.group})
 	if err != nil || !seed.Needed(m.req) && len(spec.Nets) == 0 {
 		return err
 	}

@@ -49,7 +49,8 @@ func (d *drain) checkDisks(name string) (err error) {
 // haven returns the host that takes a volume of this host, or a copy that only this host has. For the latter that is
 // the owner if it stays: it needs the data anyway. planned has the bytes that hosts get besides, and haven adds to it.
 func (d *drain) haven(ctx context.Context, x dependents.Dependent, bytes int64, planned map[meta.HostID]int64, except ...meta.HostID) (meta.HostID, error) {
-	q := placement.Query{Request: schedule.Request{Machine: x.Name, Purpose: schedule.Evacuate, From: d.report.Host}, Volume: x.Volume, Group: x.Group, Planned: planned}
+	q := placement.Query{Machine: x.Name, Purpose: schedule.Evacuate, From: d.report.Host, Volume: x.Volume, Group: x.Group,
+		Planned: planned}
 	var record meta.Record
 	_ = d.Log.View(x.Group, func(s *meta.State) { record, _ = s.Get(x.Volume) }) // the log only fails when the host ends
 	if x.Kind == api.DependsCopy {

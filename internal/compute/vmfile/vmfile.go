@@ -81,7 +81,7 @@ func Read(from io.Reader, configuration string) (Machine, error) {
 	if err != nil || len(content) > MaxBytes {
 		return Machine{}, unknown()
 	}
-	m := Machine{CPUs: 1, VMSettings: api.VMSettings{Firmware: "bios", NIC: virtio}, LeftOut: []string{}, Configuration: configuration}
+	m := Machine{CPUs: 1, Firmware: "bios", NIC: virtio, LeftOut: []string{}, Configuration: configuration}
 	if err := m.parse(text, archive); err != nil {
 		return Machine{}, err
 	}

@@ -85,7 +85,7 @@ func (c *Cluster) CreateVM(name string, disks ...string) {
 	c.t.Helper()
 	vm := c.define(meta.VMID(c.newID()), name, disks)
 	c.Apply(Group, meta.CreateVM{VM: vm})
-	c.Apply(meta.GroupNamespace, meta.NameVM{VMName: meta.VMName{Name: name, ID: vm.ID, Group: Group}})
+	c.Apply(meta.GroupNamespace, meta.NameVM{Name: name, ID: vm.ID, Group: Group})
 }
 
 func (c *Cluster) define(id meta.VMID, name string, disks []string) meta.VM {

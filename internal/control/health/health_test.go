@@ -34,11 +34,11 @@ func TestLosses_RememberWhenAMajorityWasLost(t *testing.T) {
 func TestClockProblems_NameTheHostThatIsOff(t *testing.T) {
 	status := func(skews ...time.Duration) (st cluster.Status) {
 		st.Hosts = []cluster.HostStatus{
-			{Host: meta.Host{Name: "here", State: meta.HostActive}, Here: true},
-			{Host: meta.Host{Name: "silent", State: meta.HostActive}, Skew: time.Hour},
+			{Name: "here", State: meta.HostActive, Here: true},
+			{Name: "silent", State: meta.HostActive, Skew: time.Hour},
 		}
 		for i, skew := range skews {
-			st.Hosts = append(st.Hosts, cluster.HostStatus{Host: meta.Host{Name: string(rune('b' + i)), State: meta.HostActive}, Heard: true, Skew: skew})
+			st.Hosts = append(st.Hosts, cluster.HostStatus{Name: string(rune('b' + i)), State: meta.HostActive, Heard: true, Skew: skew})
 		}
 		return st
 	}
@@ -63,13 +63,13 @@ func TestClockProblems_NameTheHostThatIsOff(t *testing.T) {
 
 func TestHostProblems_NameHostsThatDoNotAnswer(t *testing.T) {
 	st := cluster.Status{Hosts: []cluster.HostStatus{
-		{Host: meta.Host{Name: "a", State: meta.HostActive}, Here: true},
-		{Host: meta.Host{Name: "b", Site: "fra", State: meta.HostActive}, LastErr: scstore.ErrUnreachable},
-		{Host: meta.Host{Name: "c", State: meta.HostActive}, Reachable: true, Heard: true, Skew: -3 * time.Second},
-		{Host: meta.Host{Name: "d", State: meta.HostRemoved}, LastErr: scstore.ErrUnreachable},
-		{Host: meta.Host{Name: "e", State: meta.HostActive}}, // nobody needed a connection
-		{Host: meta.Host{Name: "f", State: meta.HostJoining}, Reachable: true},
-		{Host: meta.Host{Name: "g", Site: "waw", State: meta.HostActive}, Reachable: true, Quiet: true},
+		{Name: "a", State: meta.HostActive, Here: true},
+		{Name: "b", Site: "fra", State: meta.HostActive, LastErr: scstore.ErrUnreachable},
+		{Name: "c", State: meta.HostActive, Reachable: true, Heard: true, Skew: -3 * time.Second},
+		{Name: "d", State: meta.HostRemoved, LastErr: scstore.ErrUnreachable},
+		{Name: "e", State: meta.HostActive}, // nobody needed a connection
+		{Name: "f", State: meta.HostJoining, Reachable: true},
+		{Name: "g", Site: "waw", State: meta.HostActive, Reachable: true, Quiet: true},
 	}}
 	got := strings.Join(messages(hostProblems(st)), "; ")
 	want := "host b of site fra is not reachable: unreachable; host f of site  is still joining; " +
@@ -137,7 +137,7 @@ func messages(problems []problem.Problem) (list []string) {
 }
 
 func TestHostProblems_TellALostHostFromOneThatJoins(t *testing.T) {
-	st := cluster.Status{Hosts: []cluster.HostStatus{{Host: meta.Host{Name: "b1", Site: "b", State: meta.HostJoining}}}}
+	st := cluster.Status{Hosts: []cluster.HostStatus{{Name: "b1", Site: "b", State: meta.HostJoining}}}
 	if st.Incarnation = 1; hostProblems(st)[0].Kind != problem.HostJoining {
 		t.Errorf("before a recovery: %q", messages(hostProblems(st)))
 	}

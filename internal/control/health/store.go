@@ -158,7 +158,7 @@ func (s Store) checkDamage(all []Volume) (findings []api.Finding) {
 		})
 	}
 	for _, id := range slices.SortedFunc(maps.Keys(damaged), func(a, b scstore.VolumeID) int { return cmp.Compare(a.String(), b.String()) }) {
-		v := Volume{Record: meta.Record{ID: id}, Name: names[id]}
+		v := Volume{ID: id, Name: names[id]}
 		if i := slices.IndexFunc(all, func(v Volume) bool { return v.ID == id }); i >= 0 {
 			v = all[i]
 		}

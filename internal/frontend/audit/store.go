@@ -130,7 +130,7 @@ func (t *Store) add(note consensus.Event) error {
 
 // gap returns an event that tells of missing ones.
 func (t *Store) gap(number uint64, text string) record {
-	return record{Event: api.Event{Number: number, At: wallclock.Now(), Host: t.o.Host, Kind: api.EventGap, Text: text}}
+	return record{Number: number, At: wallclock.Now(), Host: t.o.Host, Kind: api.EventGap, Text: text}
 }
 
 // append records the events that this host does not have yet.

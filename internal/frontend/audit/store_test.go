@@ -234,7 +234,7 @@ func TestStore_CompletesATornEvent(t *testing.T) {
 func fill(t testing.TB, trail *Store, from, to int) {
 	t.Helper()
 	for n := from; n < to; n++ {
-		r := record{Event: api.Event{Number: uint64(n), Host: "b", Kind: "volume", Text: fmt.Sprint(n)}, Seq: uint64(n)}
+		r := record{Number: uint64(n), Host: "b", Kind: "volume", Text: fmt.Sprint(n), Seq: uint64(n)}
 		if err := trail.append([]record{r}); err != nil {
 			t.Fatal(err)
 		}
@@ -353,7 +353,7 @@ func TestStore_AfterAFullDisk(t *testing.T) {
 	}
 	defer bad.Close()
 	trail.file = bad
-	if trail.append([]record{{Event: api.Event{Number: 102, Text: "lost"}}}) == nil {
+	if trail.append([]record{{Number: 102, Text: "lost"}}) == nil {
 		t.Error("no error")
 	}
 	trail.file = good
@@ -376,7 +376,7 @@ func TestTell_ShortensWhatIsTooLong(t *testing.T) {
 }
 
 func FuzzParseLine(f *testing.F) {
-	f.Add(record{Event: api.Event{Number: 1, Text: "volume x was created"}, Seq: 7}.appendTo(nil)[sumBytes:])
+	f.Add(record{Number: 1, Text: "volume x was created", Seq: 7}.appendTo(nil)[sumBytes:])
 	f.Add([]byte(`00000000 {"at":"2026-01-31T12:00:00Z"}`))
 	f.Fuzz(func(t *testing.T, text []byte) {
 		for _, line := range [][]byte{text, fmt.Appendf(nil, "%08x %s", crc32.Checksum(text, castagnoli), text)} {

@@ -20,7 +20,7 @@ func TestBackups_AreOnlyTheirOwnProjects(t *testing.T) {
 		must(s.CreateVolume(ctx, api.CreateVolume{Name: project + "/db", SizeBytes: mib}))
 	}
 	policy := func(name string, keep time.Duration) api.SetBackupPolicy {
-		return api.SetBackupPolicy{BackupPolicy: api.BackupPolicy{Name: name, Target: "nas", KeepMs: keep.Milliseconds()}}
+		return api.SetBackupPolicy{Name: name, Target: "nas", KeepMs: keep.Milliseconds()}
 	}
 	must(s.SetBackupPolicy(ctx, policy("/", time.Hour)))
 	theirs := must(s.BackUp(ctx, api.BackUp{}, nil)).Backups[2]
@@ -43,7 +43,8 @@ func TestBackups_AreOnlyTheirOwnProjects(t *testing.T) {
 	refused(t, "less than the cluster keeps", errorOf(tenant.SetBackupPolicy(ctx, policy("p/", time.Second))), scstore.ErrDenied)
 	must(s.SetBackupPolicy(ctx, policy("p/", 3*time.Hour)))
 	refused(t, "in place of an admin's policy", errorOf(tenant.SetBackupPolicy(ctx, policy("p/", 2*time.Hour))), scstore.ErrDenied)
-	refused(t, "the removal of that", errorOf(tenant.SetBackupPolicy(ctx, api.SetBackupPolicy{BackupPolicy: api.BackupPolicy{Name: "p/"}, Remove: true})), scstore.ErrDenied)
+	refused(t, "the removal of that", errorOf(tenant.SetBackupPolicy(ctx, api.SetBackupPolicy{Name: "p/", Remove: true})),
+		scstore.ErrDenied)
 	must(tenant.SetBackupPolicy(ctx, policy("p/db", 4*time.Hour)))
 	must(s.SetBackupPolicy(ctx, policy("p/", 5*time.Hour)))
 	if db := must(tenant.BackupStatus(ctx)).Subjects[0]; db.KeepMs != (5 * time.Hour).Milliseconds() {

@@ -113,7 +113,7 @@ func TestImage_ProtectionHoldsInAMount(t *testing.T) {
 	image := images + "/" + u.do("POST "+images, `{"name": "gold", "disk_format": "raw", "protected": true}`).at("id")
 	u.do("PUT "+image+"/file", halting)
 	u.image("cd")
-	must(w.CreateVM(t.Context(), api.CreateVM{Name: "m", CPUs: 1, MemoryBytes: 64 << 20, SizeBytes: 1 << 20, VMSettings: api.VMSettings{CDROM: "shop/cd"}}))
+	must(w.CreateVM(t.Context(), api.CreateVM{Name: "m", CPUs: 1, MemoryBytes: 64 << 20, SizeBytes: 1 << 20, CDROM: "shop/cd"}))
 	tree := w.mounted()
 	for _, name := range []string{"shop/gold", "shop/cd"} {
 		if said := tree(`rm -f "$1"; : >other; mv -f other "$1"; head -c 4 "$1"`, name); !strings.HasSuffix(said, halting[:4]) {

@@ -24,7 +24,7 @@ func TestServer_IsDeletedDespiteAScheduleAndComesBack(t *testing.T) {
 	testkit.Eventually(t, "no volume is left", func() bool { return len(must(w.List(ctx, api.KindVolume))) == 0 })
 
 	for kind, name := range map[api.Subject]string{api.SubjectVM: "ours/web", api.SubjectVolume: "ours/data"} {
-		must(u.ownAPI().Undelete(ctx, api.Undelete{FromTrash: api.FromTrash{Kind: kind, Name: name}}))
+		must(u.ownAPI().Undelete(ctx, api.Undelete{Kind: kind, Name: name}))
 	}
 	u.await(volume, "volume.status", "available")
 	id := u.get(servers).at("servers.0.id")

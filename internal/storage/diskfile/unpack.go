@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 
 	"github.com/klauspost/compress/gzip"
 	"github.com/klauspost/compress/zstd"
@@ -265,8 +266,8 @@ func (s *Stream) Read(p []byte) (int, error) {
 // finish reads the rest of all layers after the disk. It returns io.EOF if they are
 // complete.
 func (s *Stream) finish() error {
-	for i := len(s.layers) - 1; i >= 0; i-- {
-		if err := s.layers[i].finish(); err != nil {
+	for _, v := range slices.Backward(s.layers) {
+		if err := v.finish(); err != nil {
 			return err
 		}
 	}
@@ -301,8 +302,8 @@ func damaged(where string, err error) error {
 
 // Close releases the decompressors.
 func (s *Stream) Close() {
-	for i := len(s.layers) - 1; i >= 0; i-- {
-		s.layers[i].close()
+	for _, v := range slices.Backward(s.layers) {
+		v.close()
 	}
 	s.layers = nil
 }

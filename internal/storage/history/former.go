@@ -74,7 +74,7 @@ func (st *state) endFormer(ctx context.Context, f *family.Family) error {
 		if former.IsZero() {
 			continue
 		}
-		op := meta.SetSetting{Of: f.IDs[i], Field: meta.Setting{Tag: meta.TagFormerHistory}}
+		op := meta.SetSetting{Of: f.IDs[i], Tag: meta.TagFormerHistory}
 		if err := st.propose(ctx, meta.GroupNamespace, op); err != nil {
 			return err
 		}

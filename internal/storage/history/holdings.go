@@ -71,7 +71,7 @@ func (ph pointHolder) pointsOf(f *family.Family) (list []heldPoint) {
 	}
 	usual := ph.kindOf(f)
 	add := func(kind plan.Kind, atMs, order int64) {
-		p := heldPoint{plan.Holding{Key: plan.Key{Kind: kind, Volume: f.Lead(), AtMs: atMs}}, f, order}
+		p := heldPoint{plan.Holding{Kind: kind, Volume: f.Lead(), AtMs: atMs}, f, order}
 		if n := len(list); n > 0 && usual != plan.LockedPoint {
 			p.After = []plan.Key{list[n-1].Key}
 			p.order = max(order, list[n-1].order) // the clock may have gone back

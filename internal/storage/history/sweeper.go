@@ -105,7 +105,7 @@ func (sw *Sweeper) purge(ctx context.Context, t trashed, reason string) error {
 	}
 	var op meta.Op = meta.Purge{ID: t.id, AtMs: t.AtMs}
 	if t.hasClones {
-		op = meta.PutInTrash{ID: t.id, Removal: meta.Removal{AtMs: t.AtMs}}
+		op = meta.PutInTrash{ID: t.id, AtMs: t.AtMs}
 	}
 	err := sw.propose(ctx, t.group, op)
 	if errors.Is(err, scstore.ErrNotFound) {

@@ -11,7 +11,6 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
-	"scstore/internal/control/family"
 )
 
 // decision is the placement that a policy gives a volume.
@@ -40,7 +39,7 @@ func (p *Planner) checkPlace(r meta.Record, g meta.GroupID, name string, policy 
 
 // decide chooses the sites for a policy of a volume's own. It changes nothing.
 func (p *Planner) decide(ctx context.Context, r meta.Record, g meta.GroupID, name string, policy Policy) (d decision) {
-	f := placedFamily{Family: family.Family{Group: g, Owner: r.Holder}}
+	f := placedFamily{Group: g, Owner: r.Holder}
 	p.view(g, func(s *meta.State) {
 		f.IDs = s.PlacedWith(r.ID, policy.placement(nil))
 		slices.Reverse(f.IDs)

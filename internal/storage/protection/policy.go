@@ -143,7 +143,8 @@ func decodePolicy(text string) (p Policy, ok bool) {
 	if json.Unmarshal([]byte(text), &p) != nil || (p.Copies == 0) == (len(p.Sites) == 0) || (p.Copies == 1) != (p.Mode == 0) {
 		return p, false
 	}
-	op := meta.PlaceVolume{Protect: meta.Protect{SetPlacement: meta.SetPlacement{ID: scstore.RootFolder, Placement: p.placement(p.Sites)}, Timing: p.timing()}, Terms: meta.PlacementTerms{Copies: p.Copies}}
+	op := meta.PlaceVolume{ID: scstore.RootFolder, Placement: p.placement(p.Sites), Timing: p.timing(),
+		Terms: meta.PlacementTerms{Copies: p.Copies}}
 	return p, meta.Command{Op: op}.Validate() == nil
 }
 
@@ -191,7 +192,7 @@ func (p placed) equalInLog(o placed) bool {
 }
 
 func (p placed) op(id scstore.VolumeID) meta.PlaceVolume {
-	return meta.PlaceVolume{Protect: meta.Protect{SetPlacement: meta.SetPlacement{ID: id, Placement: p.Placement}, Timing: p.timing}, Terms: p.terms}
+	return meta.PlaceVolume{ID: id, Placement: p.Placement, Timing: p.timing, Terms: p.terms}
 }
 
 func without(sites []meta.SiteID, site meta.SiteID) []meta.SiteID {

@@ -44,7 +44,7 @@ func TestChoice_KeepsCopiesWhereTheyAre(t *testing.T) {
 		{"a", "", "[a]", 2}, {"a b", "a", "[b]", 2}, {"a b- c", "", "[c]", 2}, {"a b c", "b", "[b]", 2}, {"a b- c", "b", "[b]", 2},
 		{"a b-- c", "b", "[c]", 2}, {"a b-- c-", "b", "[b]", 2}, {"a c", "b", "[c]", 2}, {"a b c", "a b", "[a b]", 2}, {"a b c", "b", "[b c]", 5}, {"a b c", "b", "[]", 1},
 	} {
-		policy, now := Policy{Copies: c.copies, Mode: meta.ModeAsync, Failover: meta.FailoverManual}, placed{Placement: meta.Placement{Mode: meta.ModeAsync}}
+		policy, now := Policy{Copies: c.copies, Mode: meta.ModeAsync, Failover: meta.FailoverManual}, placed{Mode: meta.ModeAsync}
 		for name := range strings.FieldsSeq(c.has) {
 			now.Sites = append(now.Sites, meta.SiteID(name))
 		}

@@ -73,7 +73,7 @@ func (o *Outlook) describe(s *subject, short verdict.Shortfall, w verdict.World)
 // foundAt returns a problem of a subject as a shortfall. The subject's owner announces it.
 func (o *Outlook) foundAt(s *subject, p problem.Problem) found {
 	p.Quiet = s.Owner() != o.Here
-	return found{Shortfall: api.Shortfall{Name: p.Subject, Text: p.Message, Hint: p.Hint}, problem: p}
+	return found{Name: p.Subject, Text: p.Message, Hint: p.Hint, problem: p}
 }
 
 // down returns the verdicts on all whose owner does not answer, by name.

@@ -8,7 +8,6 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
-	"scstore/internal/storage/replica/protocol"
 	"scstore/internal/storage/replica/readers"
 )
 
@@ -52,7 +51,7 @@ func (l *leftover) compare(ctx context.Context, at scstore.Position, extents []s
 	r := l.r
 	r.mu.Lock()
 	t := r.table
-	theirs, err := r.views().open(&readers.Reader{Read: protocol.Read{At: at}, Fixed: true, Through: true})
+	theirs, err := r.views().open(&readers.Reader{At: at, Fixed: true, Through: true})
 	r.mu.Unlock()
 	if err != nil {
 		return 0, err

@@ -84,7 +84,7 @@ func (r *Replica) windows(at scstore.Position) (list []window, err error) {
 		for first := e.First; first < e.End(); first += volume.SpanBlocks {
 			if next.dataBytes >= compareBlocks*scstore.BlockSize {
 				next.Count = uint64(first - next.First)
-				list, next = append(list, next), window{Extent: scstore.Extent{First: first}}
+				list, next = append(list, next), window{First: first}
 			}
 			next.dataBytes += int64(min(volume.SpanBlocks, e.End()-first)) * scstore.BlockSize
 		}

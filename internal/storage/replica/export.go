@@ -168,7 +168,8 @@ func (x *Export) Changes(ctx context.Context, start scstore.BlockIndex) (list []
 }
 
 func pieceOf(r scstore.Range) scstore.Piece {
-	p := scstore.Piece{Extent: scstore.Extent{First: scstore.BlockIndex(r.Offset / scstore.BlockSize), Count: uint64(r.Length / scstore.BlockSize)}, State: scstore.PieceHole}
+	p := scstore.Piece{First: scstore.BlockIndex(r.Offset / scstore.BlockSize), Count: uint64(r.Length / scstore.BlockSize),
+		State: scstore.PieceHole}
 	if r.State == scstore.RangeData {
 		p.State = scstore.PieceData
 	}

@@ -57,7 +57,7 @@ func (holder) describe(r *Replica, v *core.View, purpose plan.Purpose) ([]plan.H
 	unused := r.readers.Count()+len(r.facts.Left) == 0 && !r.table.HasClones()
 	switch {
 	case !v.Live && unused:
-		return []plan.Holding{{Key: plan.Key{Kind: plan.Unneeded, Volume: r.id}, Deletes: []plan.Ref{{Volume: r.id}}}}, nil
+		return []plan.Holding{{Kind: plan.Unneeded, Volume: r.id, Deletes: []plan.Ref{{Volume: r.id}}}}, nil
 	case !v.Live, v.Followed() && purpose == plan.ForTidiness: // the latter is sealed by time
 		return nil, nil
 	}

@@ -439,9 +439,8 @@ func TestMove_AnIntentFromBeforeARestartIsTakenBack(t *testing.T) {
 	inVirtualTime(t, 2, func(t *testing.T, w *world) {
 		a, b := w.hosts["A"], w.hosts["B"]
 		a.createSmall(vol)
-		w.must(testGroup, meta.Intent{Move: meta.Move{
-			ID: meta.HandOffID{9}, From: a.disk, To: b.disk, Volumes: []scstore.VolumeID{vol}, LeaseMs: 600_000,
-		}})
+		w.must(testGroup, meta.Intent{
+			ID: meta.HandOffID{9}, From: a.disk, To: b.disk, Volumes: []scstore.VolumeID{vol}, LeaseMs: 600_000})
 		w.eventually("the intent still stands", func() bool { return a.tenure(vol).Move.IsZero() })
 		w.moveTo(a, b)
 	})

@@ -185,7 +185,7 @@ func TestMove_FenceThatWasGivenUpIsNotTakenUpAgain(t *testing.T) {
 	b.view(func(st *meta.State) { rec, _ = st.Get(id) })
 	h := meta.HandOffID{1}
 	w.append(testGroup,
-		meta.Intent{Move: meta.Move{ID: h, From: "A", To: "B", Volumes: []scstore.VolumeID{id}, LeaseMs: 60_000}},
+		meta.Intent{ID: h, From: "A", To: "B", Volumes: []scstore.VolumeID{id}, LeaseMs: 60_000},
 		meta.HandOff{ID: h, To: "B", Volumes: []meta.Handed{{ID: id, Fence: rec.Fence, Parent: rec.Parent, Final: at, Digest: rec.Digest}}})
 	w.eventually("B owns", func() bool {
 		next.mu.Lock()

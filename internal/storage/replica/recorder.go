@@ -147,7 +147,7 @@ func (w *writer) record(previous scstore.Position) meta.PointPart {
 	r := w.r
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	part := meta.PointPart{Sealed: meta.Sealed{ID: r.id, Fence: r.facts.Fence, Position: r.facts.Head}}
+	part := meta.PointPart{ID: r.id, Fence: r.facts.Fence, Position: r.facts.Head}
 	switch last := w.recorded; {
 	case previous == scstore.Position{}, previous == part.Position:
 	case last.at == previous && last.device == w.device:

@@ -123,10 +123,9 @@ func TestReserve_ACopyStopsWaitingWhenItHasNothingLeftToFetch(t *testing.T) {
 func (w *world) createMachine(owner, other meta.DiskID, size int64) scstore.VolumeID {
 	w.must(testGroup, meta.SetLevel{Level: meta.LevelPromises})
 	small, large := w.create(owner, mib), w.create(owner, size)
-	w.must(testGroup, meta.CreateVM{VM: meta.VM{
+	w.must(testGroup, meta.CreateVM{
 		ID: meta.VMID{1}, Name: "vm", CPUs: 1, CPUModel: "qemu64", MemoryBytes: 1 << 30, Disks: []meta.VMDisk{{Volume: small}, {Volume: large}},
-		Restart: meta.RestartOnFailure, CreatedAtMs: 1, Wanted: meta.VMStopped,
-	}})
+		Restart: meta.RestartOnFailure, CreatedAtMs: 1, Wanted: meta.VMStopped})
 	w.place(small, "A", "B")
 	w.place(large, "A", "B")
 	w.awaitMoment(other, large, w.hosts[owner].seal(large))

@@ -366,7 +366,7 @@ func (s *streamedVolume) damage(h *testHost, block []byte) {
 func (s *streamedVolume) leaveBehind(h *testHost) {
 	var placement meta.Placement
 	h.view(func(st *meta.State) { placement, _ = st.PlacementOf(vol) })
-	s.w.must(testGroup, meta.Protect{SetPlacement: meta.SetPlacement{ID: vol, Placement: placement}, Timing: meta.Timing{DegradeMs: 1000}})
+	s.w.must(testGroup, meta.Protect{ID: vol, Placement: placement, Timing: meta.Timing{DegradeMs: 1000}})
 	s.commit(1)
 	time.Sleep(3 * time.Second)
 	s.cutPower(h)

@@ -26,7 +26,7 @@ func TestTakeover_IsLeftToTheNamedSuccessorAsLongAsThatMayCome(t *testing.T) {
 				w.must(testGroup, meta.SetLevel{Level: meta.LevelPromises})
 				a.createSmall(vol, w.all...)
 				placement := meta.Placement{Sites: []meta.SiteID{"a", "b", "c"}, Mode: meta.ModeSync, Failover: meta.FailoverAuto}
-				w.must(testGroup, meta.Protect{SetPlacement: meta.SetPlacement{ID: vol, Placement: placement}, Timing: meta.Timing{LeaseMs: 4000}})
+				w.must(testGroup, meta.Protect{ID: vol, Placement: placement, Timing: meta.Timing{LeaseMs: 4000}})
 				content := map[uint64]uint64{0: 1, 5: 2}
 				a.write(vol, content)
 				time.Sleep(20 * time.Second) // until both copies are in sync

@@ -30,7 +30,7 @@ func (w *world) handOver(id scstore.VolumeID, from, to meta.DiskID) scstore.Posi
 	h := meta.HandOffID{1, byte(rec.Fence)}
 	// Right after each other: an intent that no source stands behind is taken back.
 	handed := meta.HandOff{ID: h, To: to, Volumes: []meta.Handed{{ID: id, Fence: rec.Fence, Parent: rec.Parent, Final: rec.Head, Digest: rec.Digest}}}
-	w.append(testGroup, meta.Intent{Move: meta.Move{ID: h, From: from, To: to, Volumes: []scstore.VolumeID{id}, LeaseMs: 60_000}}, handed)
+	w.append(testGroup, meta.Intent{ID: h, From: from, To: to, Volumes: []scstore.VolumeID{id}, LeaseMs: 60_000}, handed)
 	w.must(testGroup, handed)
 	w.eventually("the new owner serves", func() bool {
 		r.mu.Lock()

@@ -6,7 +6,6 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/storage/replica/device"
-	"scstore/internal/storage/replica/protocol"
 	"scstore/internal/storage/replica/readers"
 )
 
@@ -19,12 +18,12 @@ type opener func(at scstore.Position, through bool) (Device, error)
 
 // openAt opens a view of a mark that stands for the volume's present content. Replica.mu is held.
 func (vs views) openAt(at scstore.Position) (Device, error) {
-	return vs.open(&readers.Reader{Read: protocol.Read{At: at}})
+	return vs.open(&readers.Reader{At: at})
 }
 
 // openFixed is the opener for a reader that has asked for this very position.
 func (vs views) openFixed(at scstore.Position, through bool) (Device, error) {
-	return vs.open(&readers.Reader{Read: protocol.Read{At: at}, Fixed: true, Through: through})
+	return vs.open(&readers.Reader{At: at, Fixed: true, Through: through})
 }
 
 // openBorrowed returns the opener for a position that another host has lent.
@@ -33,7 +32,7 @@ func (vs views) openBorrowed(lender meta.DiskID) opener {
 		if r := vs.r; !r.has(at) {
 			r.readers.Borrow(at, lender, r.set.now())
 		}
-		return vs.open(&readers.Reader{Read: protocol.Read{At: at}, Through: through})
+		return vs.open(&readers.Reader{At: at, Through: through})
 	}
 }
 

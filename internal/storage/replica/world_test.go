@@ -90,7 +90,7 @@ func newWorldAt(t *testing.T, p pace, disks []meta.DiskID) *world {
 	for _, d := range disks {
 		h := &testHost{w: w, disk: d, site: siteOf(d), dir: t.TempDir()}
 		h.log, h.net = newTestLog(h), newTestNet(h)
-		w.append(meta.GroupNamespace, meta.SetSite{Site: meta.Site{Name: h.site}},
+		w.append(meta.GroupNamespace, meta.SetSite{Name: h.site},
 			meta.AddHost{Disk: d, Name: "host-" + strings.ToLower(string(d)), Site: h.site, Fingerprint: meta.Fingerprint{1}, Addresses: []string{"127.0.0.1:1"}},
 			meta.UpdateHost{Disk: d, Active: true})
 		w.append(testGroup, meta.AdmitDisk{Disk: d, Site: h.site})

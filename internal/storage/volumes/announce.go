@@ -52,7 +52,7 @@ func (an *Announcer) Announce(ctx context.Context, req api.Announce, progress fu
 
 func (an *Announcer) readersAtDestination(ctx context.Context, a replica.Announcement) []api.VolumeUser {
 	others := func(u api.VolumeUser) bool { return u.Writes || !slices.Contains(a.Volumes(), u.Volume) }
-	found, _ := an.mover.users.check(ctx, intent{question: question{hosts: []meta.HostID{a.To}}, change: users.Move, ignores: others}) // no reader refuses
+	found, _ := an.mover.users.check(ctx, intent{hosts: []meta.HostID{a.To}, change: users.Move, ignores: others}) // no reader refuses
 	return found.users
 }
 

@@ -262,7 +262,7 @@ func (c *Catalog) checkRename(ctx context.Context, kind api.Kind, name, to strin
 	getsItBack := func(u api.VolumeUser) bool {
 		return users.IsGuest(u) && slices.ContainsFunc(waiting().users, func(w api.VolumeUser) bool { return w.Volume == u.Volume && w.Name == u.Name && w.Host == u.Host })
 	}
-	return c.users.check(ctx, intent{question: question{of: place{entry: e}, onlyNBD: true}, change: users.Rename, ignores: getsItBack})
+	return c.users.check(ctx, intent{of: place{entry: e}, onlyNBD: true, change: users.Rename, ignores: getsItBack})
 }
 
 func (c *Catalog) rename(ctx context.Context, name, to string) error {

@@ -91,7 +91,7 @@ func (c *Creator) createVolume(ctx context.Context, req api.CreateVolume, g meta
 	}
 	defer end()
 	op := meta.CreateVolume{ID: newID(), SizeBytes: req.SizeBytes, CreatedAtMs: wallclock.Now().UnixMilli()}
-	base := place{entry: entry{group: g}}
+	base := place{group: g}
 	if req.From == "" && req.Beside != "" {
 		if base.group, err = c.names.groupBeside(ctx, req.Beside); err != nil {
 			return fmt.Errorf("create volume %q: %w", req.Name, err)

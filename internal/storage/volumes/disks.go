@@ -65,7 +65,7 @@ func (d *Disks) Remove(ctx context.Context, name string, with api.RemoveOptions,
 
 // Discard is that of lifecycle.Volumes.
 func (d *Disks) Discard(ctx context.Context, name string) error {
-	_, err := d.remover.removeAtOwner(ctx, api.KindVolume, name, removing{RemoveOptions: api.RemoveOptions{Force: true, Purge: true}, unused: true})
+	_, err := d.remover.removeAtOwner(ctx, api.KindVolume, name, removing{Force: true, Purge: true, unused: true})
 	return err
 }
 

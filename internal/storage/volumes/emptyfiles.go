@@ -53,8 +53,8 @@ func (c *Catalog) listEmptyFiles(ctx context.Context) (list []api.Volume, err er
 // of a program that has written them, and that host names a user until the file has its volume. So the file is known to be
 // empty only if every host has answered, and it has no volume after that. Errors: ErrBusy.
 func (rm *Remover) removeEmptyFile(ctx context.Context, name string, inode scstore.Inode, o api.RemoveOptions) (api.Removal, error) {
-	file := place{entry: entry{Name: name, Record: meta.Record{ID: inode.ID, Kind: meta.KindVolume}}}
-	found, err := rm.users.check(ctx, intent{question: question{of: file}, change: users.Remove})
+	file := place{Name: name, ID: inode.ID, Kind: meta.KindVolume}
+	found, err := rm.users.check(ctx, intent{of: file, change: users.Remove})
 	if err != nil {
 		return api.Removal{}, err
 	}

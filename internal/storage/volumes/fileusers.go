@@ -53,7 +53,7 @@ func (f *FileUsers) Check(ctx context.Context, inode scstore.Inode, change users
 	} else if inode.Group == 0 {
 		return nil
 	}
-	p, known := place{entry: entry{group: inode.Group}}, false
+	p, known := place{group: inode.Group}, false
 	if err := us.Log.View(inode.Group, func(s *meta.State) { p.Record, known = s.Get(inode.ID) }); err != nil || !known {
 		return err
 	}

@@ -299,7 +299,7 @@ func (m *Meter) OlderBytes(ctx context.Context, id scstore.VolumeID, g meta.Grou
 }
 
 func (m *Meter) tallyOf(ctx context.Context, id scstore.VolumeID, g meta.GroupID) (space.Tally, error) {
-	k, err := m.counter.keepers(place{entry: entry{Record: meta.Record{ID: id}, group: g}})
+	k, err := m.counter.keepers(place{ID: id, group: g})
 	if err != nil {
 		return space.Tally{}, err
 	}

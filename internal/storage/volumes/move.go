@@ -123,7 +123,7 @@ func (m *Mover) checkUsers(ctx context.Context, p place, req api.Move, hosts ...
 	}
 	here := m.hostName(m.Here)
 	awaitsIt := func(u api.VolumeUser) bool { return u.Host != here && u.State == users.Starting }
-	interrupted, err := m.users.check(ctx, intent{question: question{of: p, hosts: hosts}, change: users.Move, ignores: awaitsIt})
+	interrupted, err := m.users.check(ctx, intent{of: p, hosts: hosts, change: users.Move, ignores: awaitsIt})
 	return interrupted.users, err
 }
 
@@ -143,7 +143,7 @@ func (m *Mover) destination(ctx context.Context, volumes []place, to string) (me
 	q := HostQuery{Name: first.Name, Volume: first.ID, Group: first.group, To: to}
 	deadline := time.Now().Add(walkBudget)
 	for _, p := range volumes {
-		if err := m.users.refusal(ctx, intent{question: question{of: p, hosts: []meta.HostID{}}, change: users.Move}); err != nil { // only its VM
+		if err := m.users.refusal(ctx, intent{of: p, hosts: []meta.HostID{}, change: users.Move}); err != nil { // only its VM
 			return "", err
 		}
 		if bytes := m.sizes.dataBytes(p.ID, deadline); bytes != nil {

@@ -28,7 +28,7 @@ func TestPublishAt_HidesNoError(t *testing.T) {
 		scstore.ErrBusy: scstore.ErrNoMajority, scstore.ErrClosed: scstore.ErrNoMajority,
 		scstore.ErrNoSpace: scstore.ErrNoSpace,
 	} {
-		v := &FileVolumes{state: &state{Options: Options{Hosts: &failingHosts{err: answer}}}}
+		v := &FileVolumes{state: &state{Hosts: &failingHosts{err: answer}}}
 		if has, err := v.publishAt(t.Context(), meta.Host{}, scstore.VolumeID{}); has || !errors.Is(err, want) {
 			t.Errorf("for %v: content %v, %v; want %v", answer, has, err, want)
 		}

@@ -31,7 +31,7 @@ func (st *state) setNote(ctx context.Context, id scstore.VolumeID, tag meta.Sett
 	if !st.Log.TryRaise(ctx, meta.GroupNamespace, meta.LevelPromises) {
 		return fmt.Errorf("a host is down, or runs a release before 0.4: %w", scstore.ErrBusy)
 	}
-	_, err := st.propose(ctx, meta.GroupNamespace, meta.SetSetting{Of: id, Field: meta.Setting{Tag: tag, Value: text}})
+	_, err := st.propose(ctx, meta.GroupNamespace, meta.SetSetting{Of: id, Tag: tag, Value: text})
 	return err
 }
 

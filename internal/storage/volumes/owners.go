@@ -99,7 +99,7 @@ func (o *Owners) ask(ctx context.Context, e entry, f func(peers.Host) error) err
 
 // AskOwner is that of lifecycle.Hosts.
 func (o *Owners) AskOwner(ctx context.Context, owner meta.HostID, volume scstore.VolumeID, g meta.GroupID, f func(api.VMHost) error) error {
-	return o.ask(ctx, entry{Record: meta.Record{ID: volume, Holder: owner}, group: g}, func(host peers.Host) error { return f(host) })
+	return o.ask(ctx, entry{ID: volume, Holder: owner, group: g}, func(host peers.Host) error { return f(host) })
 }
 
 // ownerError explains the failure of a call that was passed on to a volume's owner.

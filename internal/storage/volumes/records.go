@@ -285,7 +285,7 @@ func (rs *records) trash() (list []place, err error) {
 			for _, r := range s.Trash() {
 				removed, _ := s.Get(r.Base)
 				removed.ID = r.Base
-				list = append(list, place{entry: entry{Record: removed, Name: r.Base.String(), group: g}, branch: &r})
+				list = append(list, place{Record: removed, Name: r.Base.String(), group: g, branch: &r})
 			}
 		})
 		if err != nil {

@@ -114,7 +114,7 @@ func (rm *Remover) remove(ctx context.Context, p place, o removing) (api.Removal
 	if err := checkRemovable(p, policy); err != nil {
 		return api.Removal{}, err
 	}
-	in := intent{question: question{of: p}, change: users.Remove, force: o.Force}
+	in := intent{of: p, change: users.Remove, force: o.Force}
 	if o.withVM {
 		in.ignores = isOwnVM
 	}

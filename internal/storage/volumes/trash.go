@@ -98,7 +98,7 @@ func (t *Trash) Plan(ctx context.Context, name string, g meta.GroupID, p rules.P
 
 // mark puts the record of a place into the trash. Without a label it only waits there for its clones.
 func (t *Trash) mark(ctx context.Context, p place, l *history.Label) (atMs int64, err error) {
-	op := meta.PutInTrash{ID: p.key().id, Removal: meta.Removal{AtMs: wallclock.Now().UnixMilli()}}
+	op := meta.PutInTrash{ID: p.key().id, AtMs: wallclock.Now().UnixMilli()}
 	if l != nil {
 		file := removedFile{Label: *l, Settings: map[meta.SettingTag]string{}}
 		if err := t.Tree.View(func(s *meta.State) {
@@ -202,7 +202,7 @@ func (t *Trash) Restore(ctx context.Context, v history.RemovedVolume, name strin
 	maps.Copy(settings, policy.RecordsOf(ctx)[v.ID])
 	for tag, value := range settings {
 		if err == nil {
-			_, err = t.propose(ctx, meta.GroupNamespace, meta.SetSetting{Of: v.ID, Field: meta.Setting{Tag: tag, Value: value}})
+			_, err = t.propose(ctx, meta.GroupNamespace, meta.SetSetting{Of: v.ID, Tag: tag, Value: value})
 		}
 	}
 	if err != nil {

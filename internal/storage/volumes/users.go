@@ -146,7 +146,7 @@ type intent struct {
 
 // at returns the intent for a change that concerns only the users at one host.
 func at(host meta.HostID, p place, change users.Change) intent {
-	return intent{question: question{of: p, hosts: []meta.HostID{host}}, change: change}
+	return intent{of: p, hosts: []meta.HostID{host}, change: change}
 }
 
 // underSlot returns the intent for a change at this host, whose caller has locked the slot of the place.
@@ -222,7 +222,7 @@ func (us *Users) checkNoWriter(ctx context.Context, host meta.HostID, p place, i
 
 // checkBelow is check for the rename of a folder. Errors: ErrBusy.
 func (us *Users) checkBelow(ctx context.Context, folder string) (interrupted roster, err error) {
-	return us.check(ctx, intent{question: question{onlyNBD: true}, change: users.Rename, ignores: func(u api.VolumeUser) bool {
+	return us.check(ctx, intent{onlyNBD: true, change: users.Rename, ignores: func(u api.VolumeUser) bool {
 		return !strings.HasPrefix(us.local.records.nameOf(u.Volume), folder+"/")
 	}})
 }

@@ -111,7 +111,7 @@ func PurgeInstead(ctx context.Context, e *cli.Env, c *api.Client, req api.FromTr
 
 // NewUndelete returns the command "undelete" for volumes or for VMs.
 func NewUndelete(e *cli.Env, kind api.Subject) *cobra.Command {
-	req := api.Undelete{FromTrash: api.FromTrash{Kind: kind}}
+	req := api.Undelete{Kind: kind}
 	cmd := &cobra.Command{
 		Use:   "undelete NAME [--as NEW]",
 		Short: "restore a volume from the trash",

@@ -47,7 +47,7 @@ func (s succession) open() (*Connection, ledger.Records) {
 	native.PutUint32(init[inHeaderBytes+16:], fuse.CAP_HAS_RESEND>>32)
 	table, records, err := ledger.Open(s.file)
 	s.check(err)
-	return &Connection{Setup: Setup{Init: init}, Device: s.device, Ledger: table}, records
+	return &Connection{Init: init, Device: s.device, Ledger: table}, records
 }
 
 // keep passes the connection through a keeper, which reads one more request.

@@ -54,11 +54,11 @@ func NewRegion(life context.Context, o Options, started time.Time) *Region {
 // Background returns a call for work without a request, with the rights of an admin.
 func (r *Region) Background() *Call {
 	rights := caller.Rights{Cluster: scstore.RoleAdmin}
-	return &Call{Region: r, Ctx: caller.As(r.Life, "openstack", rights), Token: Token{User: "openstack", Rights: rights}}
+	return &Call{Region: r, Ctx: caller.As(r.Life, "openstack", rights), User: "openstack", Rights: rights}
 }
 
 // Reader returns a call that can only read records.
-func Reader(log cluster.Log) *Call { return &Call{Region: &Region{Options: Options{Log: log}}} }
+func Reader(log cluster.Log) *Call { return &Call{Region: &Region{Log: log}} }
 
 // Note logs an error that no client gets.
 func (c *Call) Note(what string, err error) {

@@ -136,7 +136,7 @@ func readOrder(c *cloud.Call) (req serverRequest, o bootRequest, err error) {
 	if err != nil {
 		return req, o, err
 	}
-	o = bootRequest{server: server{Head: c.NewHead(""), User: c.UserID(c.User), Family: hints.Group, Reservation: "r-" + cloud.NewID()[:8]}, zone: req.Zone}
+	o = bootRequest{Head: c.NewHead(""), User: c.UserID(c.User), Family: hints.Group, Reservation: "r-" + cloud.NewID()[:8], zone: req.Zone}
 	o.Flavor, err = getFlavor(c, path.Base(fmt.Sprint(req.Flavor)))
 	if err == nil && o.Family != "" {
 		_, err = serverGroupTable.Get(c, o.Family)

@@ -41,7 +41,7 @@ func (f flavor) fitting(vm *api.VM) flavor {
 		return f
 	}
 	id := fmt.Sprintf(custom, vm.CPUs, vm.MemoryBytes/cloud.MiB)
-	return flavor{Head: cloud.Head{ID: id, Name: id}, CPUs: vm.CPUs, MemoryMiB: vm.MemoryBytes / cloud.MiB}
+	return flavor{ID: id, Name: id, CPUs: vm.CPUs, MemoryMiB: vm.MemoryBytes / cloud.MiB}
 }
 
 func allFlavors(c *cloud.Call) []flavor {
@@ -65,7 +65,7 @@ func getFlavor(c *cloud.Call, id string) (flavor, error) {
 
 // shownFlavor also finds a custom one, with which no server can be made.
 func shownFlavor(c *cloud.Call, id string) (flavor, error) {
-	f := flavor{Head: cloud.Head{ID: id, Name: id}}
+	f := flavor{ID: id, Name: id}
 	if _, err := fmt.Sscanf(id, custom, &f.CPUs, &f.MemoryMiB); err == nil {
 		return f, nil
 	}
@@ -107,8 +107,10 @@ type flavorDetail struct {
 }
 
 func describeFlavor(c *cloud.Call, f flavor) flavorBody {
-	body := flavorBody{ID: f.ID, Name: f.Name, Links: c.Links("/compute/v2.1/flavors/" + cloud.Escape(f.ID)), Description: cloud.Since(c, 55, cloud.OrNull(f.Description))}
-	body.flavorDetail = &flavorDetail{CPUs: f.CPUs, Memory: f.MemoryMiB, Disk: f.DiskGiB, Public: true, Factor: 1, Specs: cloud.Since(c, 61, f.Items())}
+	body := flavorBody{ID: f.ID, Name: f.Name, Links: c.Links("/compute/v2.1/flavors/" + cloud.Escape(f.ID)),
+		Description: cloud.Since(c, 55, cloud.OrNull(f.Description)),
+		flavorDetail: &flavorDetail{CPUs: f.CPUs, Memory: f.MemoryMiB, Disk: f.DiskGiB, Public: true, Factor: 1,
+			Specs: cloud.Since(c, 61, f.Items())}}
 	return body
 }
 

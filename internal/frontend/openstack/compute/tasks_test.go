@@ -40,7 +40,7 @@ func (jobsByState) JobAt(_ context.Context, _, id string) (api.Job, error) {
 	if id == "forgotten" {
 		return api.Job{}, job.NotFound(id)
 	}
-	return api.Job{Info: job.Info{State: job.State(id), EndedAt: &cloud.Epoch}}, nil
+	return api.Job{State: job.State(id), EndedAt: &cloud.Epoch}, nil
 }
 
 func TestStatus_FollowsTheJob(t *testing.T) {

@@ -50,7 +50,7 @@ func Routes(r cloud.Router) {
 		"role":   seq.Map(rolesOf(scstore.RoleAdmin, scstore.RoleAdmin), func(n cloud.Named) entity { return entity{ID: n.ID, Name: n.Name} }),
 		"domain": {{ID: cloud.Domain.ID, Name: cloud.Domain.Name, Enabled: true}}, "region": {{ID: cloud.RegionName, Enabled: true}},
 	} {
-		all := func(*cloud.Call) ([]entity, error) { return list, nil } //nolint:unparam // as for projects and users
+		all := func(*cloud.Call) ([]entity, error) { return list, nil }
 		get("/"+kind+"s", func(c *cloud.Call) (any, error) { return several(c, kind+"s", all) })
 		get("/"+kind+"s/{id}", func(c *cloud.Call) (any, error) { return one(c, kind, all) })
 	}

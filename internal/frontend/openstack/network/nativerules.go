@@ -33,7 +33,8 @@ func nativeRules(n api.Network) map[string][]api.NetRule {
 
 // nativeGroup returns the group that stands for the native rules of a port.
 func nativeGroup(p Port) SecurityGroup {
-	g := SecurityGroup{Head: cloud.Head{ID: cloud.DerivedID("native rules", p.ID), Project: p.Project, Name: "scstore-" + p.Native.Name, Created: cloud.Epoch, Updated: cloud.Epoch}}
+	g := SecurityGroup{ID: cloud.DerivedID("native rules", p.ID), Project: p.Project, Name: "scstore-" + p.Native.Name,
+		Created: cloud.Epoch, Updated: cloud.Epoch}
 	notes := []string{"The rules of scstore net rule ls"}
 	for _, r := range p.nativeRules {
 		switch {

@@ -81,7 +81,7 @@ func prepareRouting(c *cloud.Call, l Network) error {
 }
 
 // outside stands for all that gateways lead to.
-var outside = Network{networkRecord: networkRecord{Head: cloud.Head{ID: cloud.DerivedID("outside"), Name: "public", Description: "The hosts' gateways and public addresses"}}}
+var outside = Network{ID: cloud.DerivedID("outside"), Name: "public", Description: "The hosts' gateways and public addresses"}
 
 var networkCache cloud.Local[cloud.Cached[[]Network]]
 

@@ -21,7 +21,7 @@ func FuzzRule(f *testing.F) {
 		if err != nil {
 			return
 		}
-		for _, r := range m.in(wiring{Subnet: Subnet{Native: api.Network{Subnet: "10.0.0.0/24"}}}) {
+		for _, r := range m.in(wiring{Native: api.Network{Subnet: "10.0.0.0/24"}}) {
 			if back := matchOf(r); m.IPv6 || back.traffic() != m.traffic() || back.Out != m.Out || !back.Peer.Addr().Is4() {
 				t.Errorf("%+v becomes %+v", m, r)
 			}

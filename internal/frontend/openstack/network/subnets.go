@@ -230,7 +230,7 @@ func overlapping(p netip.Prefix) error {
 // newSubnet returns the subnet of a request, which the cluster does not have yet.
 func newSubnet(c *cloud.Call, req *subnetRequest, l Network) (s Subnet, err error) {
 	p, err := prefixFor(c, req, l)
-	s = Subnet{subnetRecord: subnetRecord{Head: c.NewHead(""), Pool: req.Pool}, network: l.ID, Native: api.Network{Subnet: p.String()}}
+	s = Subnet{Head: c.NewHead(""), Pool: req.Pool, network: l.ID, Native: api.Network{Subnet: p.String()}}
 	if s.Project, s.Revision = l.Project, 1; err == nil {
 		err = req.apply(c, &s)
 	}

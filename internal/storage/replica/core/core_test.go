@@ -17,7 +17,7 @@ func at(f scstore.Fence, e scstore.Epoch) scstore.Position {
 // third, was applied.
 func volume(holder meta.DiskID) View {
 	return View{
-		Self: Self{Disk: self, Site: "here", Boot: 3}, ID: scstore.VolumeID{1}, Reported: 3 << 32, Known: true, Live: true,
+		Disk: self, Site: "here", Boot: 3, ID: scstore.VolumeID{1}, Reported: 3 << 32, Known: true, Live: true,
 		Record: meta.Record{Kind: meta.KindVolume, Life: meta.Live, Head: at(1, 5), Fence: 2},
 		Tenure: meta.Tenure{Holder: holder, Fence: 2, Phase: meta.PhaseNormal}, Start: at(1, 5),
 		History: []meta.Point{{Position: at(1, 4)}, {Position: at(1, 5)}},

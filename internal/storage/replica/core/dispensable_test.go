@@ -24,7 +24,7 @@ func TestDispensable_OnlyOnceAnotherHostHasTakenThePart(t *testing.T) {
 		"the owner counts for the site":   {[]meta.SiteID{"a", "b"}, disks{"owner"}, nil, true},
 		"the owner would be the only one": {[]meta.SiteID{"a"}, disks{"owner"}, nil, false},
 	} {
-		v := core.View{Self: core.Self{Disk: "me", Site: "a"}, Choices: c.choices, Placement: meta.Placement{Sites: c.sites}}
+		v := core.View{Disk: "me", Site: "a", Choices: c.choices, Placement: meta.Placement{Sites: c.sites}}
 		v.Record.Head, v.Tenure.Holder = head, "owner"
 		v.Replicas = []meta.Replica{{Disk: "me"}, {Disk: "next", Holds: []scstore.Position{head}}, {Disk: "owner", Holds: []scstore.Position{head}}}
 		if got := v.Dispensable(func(d meta.DiskID) bool { return !slices.Contains(c.silent, d) }); got != c.want {

@@ -26,7 +26,7 @@ func newGroup(t *testing.T, volumes byte, timing meta.Timing) group {
 	p := meta.Placement{Sites: []meta.SiteID{"b", "c"}, Mode: meta.ModeAsync, Failover: meta.FailoverAuto}
 	for n := byte(1); n <= volumes; n++ {
 		g.do(meta.CreateVolume{ID: id(n), SizeBytes: scstore.BlockSize}, meta.OpenFence{ID: id(n), Holder: "a1"},
-			meta.Protect{SetPlacement: meta.SetPlacement{ID: id(n), Placement: p}, Timing: timing})
+			meta.Protect{ID: id(n), Placement: p, Timing: timing})
 		g.do(meta.AcceptLease{ID: id(n), Fence: 1, Revision: g.ProtectionOf(id(n)).Revision})
 		g.write(n)
 		vm.Disks = append(vm.Disks, meta.VMDisk{Volume: id(n)})

@@ -80,7 +80,7 @@ func Holdings(v *View, h *Here, p Prospects) (list []plan.Holding, keepers Keepe
 	}
 	deleted := now.deletions(v, h, p)
 	for _, kind := range []plan.Kind{plan.Unneeded, plan.Cache, plan.Spare, plan.Lagging} {
-		one := plan.Holding{Key: plan.Key{Kind: kind, Volume: v.ID}, Keeps: kept[kind]}
+		one := plan.Holding{Kind: kind, Volume: v.ID, Keeps: kept[kind]}
 		if from, ok := deleted[kind]; ok {
 			one.Deletes = []plan.Ref{{Volume: v.ID, At: from}}
 		}

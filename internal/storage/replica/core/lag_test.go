@@ -53,7 +53,7 @@ func TestAges_NeverMakeAWriteYoungerOrMuchOlder(t *testing.T) {
 }
 
 func TestBound_FollowsTheLag(t *testing.T) {
-	p := meta.Protection{Timing: meta.Timing{LeaseMs: 5000, MaxLossMs: 20_000}, AcceptedMs: 5000} // a hold of 3.95 s
+	p := meta.Protection{LeaseMs: 5000, MaxLossMs: 20_000, AcceptedMs: 5000} // a hold of 3.95 s
 	for _, c := range []struct{ current, lag, want int64 }{
 		{0, 0, 7900}, {0, 5000, 15_800}, {0, 10_000, 20_000}, {0, 10_001, 0},
 		{7900, 5900, 7900}, {7900, 5925, 15_800}, {7900, 12_000, 20_000}, {7900, 15_000, 0},

@@ -18,7 +18,7 @@ var (
 
 // history returns a view of a volume with the positions 1.1 to 1.5, and a host that has marks of all of them.
 func history(holder meta.DiskID) (View, Here) {
-	v, h := volume(holder), Here{Facts: &Facts{}, Doing: Doing{Table: true}, Marks: positions{{}}}
+	v, h := volume(holder), Here{Facts: &Facts{}, Table: true, Marks: positions{{}}}
 	v.History = nil
 	for epoch := range scstore.Epoch(5) {
 		v.History, h.Holds, h.Marks = append(v.History, meta.Point{Position: at(1, epoch+1)}), append(h.Holds, at(1, epoch+1)), append(h.Marks, at(1, epoch+1))

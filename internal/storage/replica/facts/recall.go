@@ -38,7 +38,7 @@ const HintDoubt = "no data were removed; if this host's files were restored or s
 // settle decides by the table of the package comment.
 func (c *record) settle() settled {
 	doubt := func(format string, args ...any) settled {
-		return settled{known: true, Recalled: Recalled{Doubt: scstore.Hint(fmt.Errorf(format+": %w", append(args, scstore.ErrCorrupt)...), HintDoubt)}}
+		return settled{known: true, Doubt: scstore.Hint(fmt.Errorf(format+": %w", append(args, scstore.ErrCorrupt)...), HintDoubt)}
 	}
 	missing := errors.Is(c.noteErr, scstore.ErrNotFound)
 	switch {
@@ -46,11 +46,11 @@ func (c *record) settle() settled {
 		return doubt("the store is older than the state file of volume %s: the store has generation %d, the file %d", c.id, c.note.Generation, c.file.Generation)
 	case c.noteErr == nil:
 		return settled{
-			Recalled: Recalled{Facts: c.note}, known: true, stale: c.fileErr != nil || c.file.Generation < c.note.Generation,
+			Facts: c.note, known: true, stale: c.fileErr != nil || c.file.Generation < c.note.Generation,
 			aside: c.fileErr != nil && !errors.Is(c.fileErr, scstore.ErrNotFound),
 		}
 	case !missing && c.fileErr == nil && c.file.Generation >= c.note.Generation:
-		return settled{Recalled: Recalled{Facts: c.file, Rewrite: true}, known: true}
+		return settled{Facts: c.file, Rewrite: true, known: true}
 	case !missing:
 		return doubt("what is known of volume %s is damaged in the log, and its file is no newer copy", c.id)
 	case c.hasTable:

@@ -16,9 +16,8 @@ import (
 
 // randomAppend returns a message with changes of all kinds, which is often beyond the limits.
 func randomAppend(random *rand.Rand) Append {
-	m := Append{Volume: scstore.VolumeID{1}, Append: protocol.Append{
-		Fence: 6, Session: protocol.Session{Boot: 2, Number: 3}, Base: at(5, 79), From: 1000, Sync: true, SizeBytes: 1 << 30,
-	}}
+	m := Append{Volume: scstore.VolumeID{1},
+		Fence: 6, Session: protocol.Session{Boot: 2, Number: 3}, Base: at(5, 79), From: 1000, Sync: true, SizeBytes: 1 << 30}
 	onlyZeros := random.IntN(4) == 0
 	for n := range 1 + random.IntN(map[bool]int{true: 3 * MaxAppendChanges, false: 40}[onlyZeros]) {
 		extent := scstore.Extent{First: scstore.BlockIndex(random.IntN(1000)), Count: 1 + random.Uint64N(runs.MaxRunBlocks)}
@@ -123,11 +122,10 @@ func FuzzLane(f *testing.F) {
 	})
 }
 
-var someAppend = Append{Volume: scstore.VolumeID{1}, Append: protocol.Append{
+var someAppend = Append{Volume: scstore.VolumeID{1},
 	Fence: 6, Session: protocol.Session{Boot: 2, Number: 3}, Base: at(5, 79), From: 1000, Sync: true, SizeBytes: 1 << 30,
 	Changes: []protocol.Change{
 		{Extent: scstore.Extent{First: 3, Count: 70_000}, Discard: true},
 		{Mark: at(6, 80)},
 		{Extent: scstore.Extent{First: 9, Count: 1}, Data: bytes.Repeat([]byte{7}, scstore.BlockSize)},
-	},
-}}
+	}}

@@ -139,7 +139,7 @@ func (p *promotion) run(ctx context.Context, to meta.DiskID) (PromoteReport, err
 	promote := meta.Promote{ID: p.id, Fence: report.Fence, Position: p.chosen.At, Holder: report.To, Loss: report.loss()}
 	var op meta.Op = promote
 	if p.adopted != "" {
-		op = meta.Adopt{Succeed: meta.Succeed{Promote: promote}, From: p.adopted, Members: core.AnsweringMembers(&p.view, p.tails)}
+		op = meta.Adopt{Promote: promote, From: p.adopted, Members: core.AnsweringMembers(&p.view, p.tails)}
 	}
 	if err := p.propose(ctx, op); err != nil {
 		return report, scstore.Hint(fmt.Errorf("the old owner is fenced, but the volume has no new owner yet: %w", err), "run scstore volume promote again")

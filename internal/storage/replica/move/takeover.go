@@ -169,7 +169,7 @@ func (t *takeover) estimate(p meta.Protection) time.Duration {
 // succeed returns the entry that carries a verdict out for the volume, and reports it.
 func (t *takeover) succeed(got verdict.Verdict, waited time.Duration) meta.Succeed {
 	op := meta.Succeed{
-		Promote:  meta.Promote{ID: t.id, Fence: t.fence + 1, Position: t.chosen.At, Holder: got.Successor, Loss: t.report.loss()},
+		ID: t.id, Fence: t.fence + 1, Position: t.chosen.At, Holder: got.Successor, Loss: t.report.loss(),
 		Lossless: got.Loss == verdict.Unflushed, TakenAtMs: wallclock.Now().UnixMilli(),
 	}
 	if !op.Lossless {

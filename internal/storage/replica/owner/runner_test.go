@@ -64,7 +64,7 @@ func surround(t *testing.T) *surroundings {
 // state returns the owner's state. sealing is held.
 func (s *surroundings) state() protocol.OwnerState {
 	v := &core.View{
-		Self: core.Self{Disk: "a", Site: "a"}, Live: true,
+		Disk: "a", Site: "a", Live: true,
 		Record: meta.Record{Head: at(s.head)}, Tenure: meta.Tenure{Holder: "a", Fence: 1},
 		Placement: meta.Placement{Mode: meta.ModeSync, Sites: []meta.SiteID{"b"}}, InSync: []meta.SiteID{"b"},
 		Replicas: []meta.Replica{{Disk: "b", Site: "b", Complete: at(1), Synced: s.streams}}, Streams: s.streams,

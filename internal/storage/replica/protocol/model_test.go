@@ -103,7 +103,7 @@ func (s *search) begin(planted Bug) (w world) {
 	for _, disk := range modelDisks {
 		ops = append(ops, meta.AdmitDisk{Disk: disk, Site: meta.SiteID(disk[:1])})
 	}
-	protect := meta.Protect{SetPlacement: meta.SetPlacement{ID: volume, Placement: placement}, Timing: meta.Timing{DegradeMs: 5000}}
+	protect := meta.Protect{ID: volume, Placement: placement, Timing: meta.Timing{DegradeMs: 5000}}
 	for _, op := range append(ops, protect, meta.OpenFence{ID: volume, Holder: modelDisks[0]}) {
 		state.Apply(meta.Command{Op: op})
 	}
@@ -352,7 +352,7 @@ func (s *search) successions(key promoteKey) (ops []inputID) {
 		switch from := core.Adoption(v, chosen, tails, successor); {
 		case from == successor:
 			members := core.AnsweringMembers(v, tails)
-			ops = append(ops, s.input(meta.Adopt{Succeed: meta.Succeed{Promote: promote}, From: from, Members: members}))
+			ops = append(ops, s.input(meta.Adopt{Promote: promote, From: from, Members: members}))
 		case from == "" && slices.Contains(chosen.Disks, successor):
 			ops = append(ops, s.input(promote))
 		}

@@ -124,7 +124,7 @@ type situation struct {
 func (m situation) view(disk meta.DiskID) *core.View {
 	head := at(m.committed)
 	v := &core.View{
-		Self: core.Self{Disk: disk, Site: meta.SiteID(disk[:1]), Boot: 1}, Reported: 1 << 32,
+		Disk: disk, Site: meta.SiteID(disk[:1]), Boot: 1, Reported: 1 << 32,
 		ID: volume, Known: true, Live: true, Promises: true, Streams: m.streams,
 		Record:     meta.Record{Kind: meta.KindVolume, Life: meta.Live, Head: head, Fence: 1, SizeBytes: size},
 		Tenure:     meta.Tenure{Holder: "a1", Fence: 1, Phase: meta.PhaseNormal},

@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/internal/storage/replica/protocol"
 )
 
 func at(e scstore.Epoch) scstore.Position { return scstore.Position{Fence: 1, Epoch: e} }
@@ -15,7 +14,7 @@ func TestLinger_KeepsTheDataOnlyForReadersThatCanGoOn(t *testing.T) {
 	var rs Registry
 	ended := map[scstore.Position]error{}
 	open := func(e scstore.Epoch) *Reader {
-		r := &Reader{Read: protocol.Read{At: at(e)}, End: func(cause error) { ended[at(e)] = cause }}
+		r := &Reader{At: at(e), End: func(cause error) { ended[at(e)] = cause }}
 		rs.Add(r)
 		return r
 	}

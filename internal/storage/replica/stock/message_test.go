@@ -40,7 +40,7 @@ func TestMessages_HaveTheBytesOfTheirTables(t *testing.T) {
 	if _, err := readQuery(bytes.NewReader(append([]byte{2}, b[1:]...))); !errors.Is(err, scstore.ErrVersion) {
 		t.Errorf("a newer version: %v", err)
 	}
-	long := query{Query: reuse.Query{Sums: make(wire.Sums, MaxSums+1)}}.encode()
+	long := query{Sums: make(wire.Sums, MaxSums+1)}.encode()
 	if _, err := readQuery(bytes.NewReader(long)); !errors.Is(err, scstore.ErrCorrupt) {
 		t.Errorf("too many sums: %v", err)
 	}

@@ -48,7 +48,7 @@ func Pack(ctx context.Context, t *table.Table, from, to scstore.Position) ([]mes
 				return errNoPush
 			}
 			for first := p.First; first < p.End(); first += codec.MaxRunBlocks {
-				runs = append(runs, message.Run{Extent: scstore.Extent{First: first, Count: min(codec.MaxRunBlocks, uint64(p.End()-first))}})
+				runs = append(runs, message.Run{First: first, Count: min(codec.MaxRunBlocks, uint64(p.End()-first))})
 			}
 			return nil
 		}); err != nil {

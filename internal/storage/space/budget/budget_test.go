@@ -55,7 +55,7 @@ func (d *disk) AwaitHoldings(context.Context) {
 }
 
 func holdingOf(kind plan.Kind) plan.Holding {
-	return plan.Holding{Key: plan.Key{Kind: kind}, Deletes: []plan.Ref{{Volume: scstore.VolumeID{1: byte(kind)}}}}
+	return plan.Holding{Kind: kind, Deletes: []plan.Ref{{Volume: scstore.VolumeID{1: byte(kind)}}}}
 }
 
 func (d *disk) Count(_ context.Context, id scstore.VolumeID, _ plan.Purpose) plan.Inventory {
