@@ -365,7 +365,9 @@ func TestHouse_OperationsThatNobodyProposesSaySo(t *testing.T) {
 		t.Fatalf("%d rows of operations", len(rows))
 	}
 	for _, row := range rows {
-		proposed := strings.Contains(code.String(), "meta."+row[1]+"{") || strings.Contains(code.String(), row[0]+"."+row[1]+"{")
+		// A host writes an operation as a literal, or takes it out of a later operation that embeds it.
+		spellings := []string{"meta." + row[1] + "{", row[0] + "." + row[1] + "{", "return op." + row[1] + "\n"}
+		proposed := slices.ContainsFunc(spellings, func(s string) bool { return strings.Contains(code.String(), s) })
 		if later := strings.Contains(row[2], "Later: "); proposed == later {
 			t.Errorf("%s: proposed by a host: %v, its row has Later: %v", row[1], proposed, later)
 		}

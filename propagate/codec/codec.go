@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/subtle"
 	"fmt"
+	"sync"
 
 	"github.com/pierrec/lz4/v4"
 
@@ -58,13 +59,15 @@ func (c Codec) NeedsBase() bool { return c == DeltaLZ4 || c == DeltaZstd || c ==
 // zeros is for comparisons; it never changes.
 var zeros [MaxRunBytes]byte
 
+// compressors holds the hash tables of LZ4, which an Encoder needs only during a call.
+var compressors = sync.Pool{New: func() any { return new(lz4.Compressor) }}
+
 // Encoder encodes runs. The zero value is ready for use. It is not safe for concurrent use.
 type Encoder struct {
 	// Slow is for links that are slower than the codec: Zstd replaces LZ4. It may change
 	// between runs.
 	Slow bool
 
-	lz4         lz4.Compressor
 	delta       [MaxRunBytes]byte
 	plain, diff [MaxRunBytes + zstdSlack]byte
 }
@@ -107,7 +110,9 @@ func (e *Encoder) compress(p, out []byte) []byte {
 	if e.Slow {
 		return packZstd(p, out)
 	}
-	n, err := e.lz4.CompressBlock(p, out[:len(p)-1])
+	compressor := compressors.Get().(*lz4.Compressor)
+	defer compressors.Put(compressor)
+	n, err := compressor.CompressBlock(p, out[:len(p)-1])
 	if err != nil || n == 0 {
 		return nil // it does not fit, so it is not smaller
 	}
