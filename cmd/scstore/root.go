@@ -79,6 +79,7 @@ The default is unix:` + filepath.Join(cli.DefaultDir, cli.APISocket) + `.
 		CompletionOptions: cobra.CompletionOptions{HiddenDefaultCmd: false},
 	}
 	root.SetFlagErrorFunc(cli.FlagError)
+	cli.SetUsage(root)
 	f := root.PersistentFlags()
 	f.StringVar(&e.Host, "host", "", "the host's API: unix:/path, host:port or https://host:port[#AUTHORITY] (env SCSTORE_API)")
 	f.BoolVar(&e.JSON, "json", false, "print results and errors as JSON")

@@ -34,6 +34,7 @@ func writeManual(cmd *cobra.Command, dir string) error {
 		strings.ToUpper(pageName(cmd)), pageName(cmd), roff.Replace(cmd.Short))
 	section("SYNOPSIS", cmd.UseLine())
 	section("DESCRIPTION", cmd.Long)
+	listSwitchesBare(cmd)
 	section("OPTIONS", cmd.NonInheritedFlags().FlagUsagesWrapped(92))
 	section("GLOBAL OPTIONS", cmd.InheritedFlags().FlagUsagesWrapped(92))
 	others := ""
