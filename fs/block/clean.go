@@ -118,7 +118,7 @@ func (c *cleaner) pass(ctx context.Context, z zeal, watch func(pressure)) error 
 		if errors.Is(err, errNoVictim) || errors.Is(err, scstore.ErrNoSpace) {
 			// The counts may be old. They are renewed each time the room halves, and before a writer is refused.
 			if counted || s.census.changed.Load() < int64(p.room*s.slots) {
-				return nil
+				return c.compactMap()
 			}
 			// This also waits for a count that another caller has begun, during which none seems to be due.
 			if err := s.Recount(ctx); err != nil {
@@ -137,6 +137,16 @@ func (c *cleaner) pass(ctx context.Context, z zeal, watch func(pressure)) error 
 		}
 	}
 	return ctx.Err()
+}
+
+// compactMap gets back the spare that the last root has taken, if the reserves lack it. A root is written after the map was
+// compacted, so it can begin a segment beyond the map's share. The next checkpoint frees one, but a full store has no cause for that.
+func (c *cleaner) compactMap() error {
+	s := c.store
+	if s.pool.room() >= 0 || !s.mapExceedsShare() {
+		return nil
+	}
+	return s.Checkpoint()
 }
 
 // round empties the first of the victims: half of the headroom, if their live blocks have

@@ -97,6 +97,13 @@ func (s *Store) mapShare(l *layout) int {
 	return s.segmentsFor(pagesOf(l.runs())*3/2+1) + min(len(l.parts)-1, 1)
 }
 
+// mapExceedsShare reports whether the map stream has more segments than it may keep. It takes ckptMu itself.
+func (s *Store) mapExceedsShare() bool {
+	s.ckptMu.Lock()
+	defer s.ckptMu.Unlock()
+	return len(s.mapPages(s.layout)) > s.mapShare(s.layout)
+}
+
 // mapClaim returns how many segments the map stream may have during a checkpoint: its share, and
 // those for the largest memtable, merge and root.
 func (s *Store) mapClaim(l *layout) int {

@@ -290,6 +290,39 @@ func TestGC_GivesBackWhatNobodyNeeds(t *testing.T) {
 	}
 }
 
+// Every few checkpoints the map's stream runs over into a further segment. That must not cost the one which a full store keeps for
+// records that free space. This store has no reserve to borrow from.
+func TestSpace_FullStoreRollsBackAfterAnyNumberOfCheckpoints(t *testing.T) {
+	const blocks = 3072 // 12 MiB on a disk of 10
+	beginning := scstore.PositionTag(scstore.TagSealed, scstore.Position{})
+	content := bytes.Repeat([]byte{7}, blocks*scstore.BlockSize)
+	for checkpoints := range testSlots / 2 {
+		s := openTest(t, crashdisk.New(crashdisk.Options{Seed: 1, CapacityBytes: 10 << 20}), &memoryIndex{})
+		tab := mustCreate(t, s, CreateOptions{ID: testID(1), SizeBytes: blocks * scstore.BlockSize})
+		if err := tab.Mark(beginning); err != nil {
+			t.Fatal(err)
+		}
+		if err := tab.WriteBlocks(0, content); !errors.Is(err, scstore.ErrNoSpace) {
+			t.Fatalf("writing more than the disk holds: got %v, want ErrNoSpace", err)
+		}
+		for range checkpoints {
+			if err := s.Checkpoint(); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := tab.Rollback(beginning); err != nil {
+			t.Fatalf("after %d checkpoints: %v", checkpoints, err)
+		}
+		wantVersion(t, tab, 0, 0)
+		if err := tab.WriteBlocks(0, content[:1<<20]); err != nil {
+			t.Fatalf("after %d checkpoints and the rollback: %v", checkpoints, err)
+		}
+		if err := s.Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
 func TestSpace_WhatARollbackSetsFreeIsWrittenAnewByMany(t *testing.T) {
 	const blocks, writers = 4096, 8 // 16 MiB on a disk of 24
 	s := openTest(t, crashdisk.New(crashdisk.Options{Seed: 1, CapacityBytes: 24 << 20}), &memoryIndex{})
