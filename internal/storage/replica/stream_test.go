@@ -530,6 +530,13 @@ func (s *streamedVolume) disturb() {
 
 // rollBack changes the volume in a way that is no part of the stream.
 func (s *streamedVolume) rollBack() {
+	// A promoted owner may still be fetching blocks from another member, and refuses a snapshot until it has them.
+	s.w.eventually("the owner has all blocks", func() bool {
+		r := s.owner.set.replica(vol)
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		return !r.lacksBlocks()
+	})
 	before := s.present()
 	at, err := s.owner.set.Snapshot(s.t.Context(), vol, fmt.Sprint("s", s.rng.Uint64()), nil)
 	s.check(err)
