@@ -197,6 +197,12 @@ type SetProject = api.SetProject
 // SetRule is a request to add or remove a firewall rule.
 type SetRule = api.SetRule
 
+// SiteFailback is a request to bring back what failovers have taken from a site or a host.
+type SiteFailback = api.SiteFailback
+
+// SiteFailover is a request to continue without a lost site or host.
+type SiteFailover = api.SiteFailover
+
 // SnapshotVM is a request for a snapshot of all disks of a VM.
 type SnapshotVM = api.SnapshotVM
 

@@ -276,6 +276,12 @@ type Published = api.Published
 // Range is a run of bytes of a volume.
 type Range = api.Range
 
+// Rebuilds describes the first copies that a host fetches of volumes which are in use, as after the loss of another host.
+type Rebuilds = api.Rebuilds
+
+// Relocation says what becomes of one VM, or of one volume without a VM.
+type Relocation = api.Relocation
+
 // Removal is the result of a removal, or a preview.
 type Removal = api.Removal
 
@@ -314,6 +320,9 @@ type Shortfall = api.Shortfall
 
 // Site is a failure domain.
 type Site = api.Site
+
+// SiteReport is the result of a failover or a failback, or its plan.
+type SiteReport = api.SiteReport
 
 // Snapshot is a named moment of a volume's content.
 type Snapshot = api.Snapshot

@@ -38,7 +38,7 @@ const (
 	historyKeep  = "4m"
 )
 
-// A cluster of three sites with small disks begins with release 0.4, is upgraded host by host, and then meets everyday commands
+// A cluster of three sites and four hosts with small disks begins with release 0.4, is upgraded host by host, and then meets everyday commands
 // and faults at random. Nobody repairs anything. Clients write and verify all the time: those of TestVerdict_IsWhatHappens by NBD
 // and through mounts, and testdata/scribe in a VM of scstore and in a domain of libvirt.
 //
@@ -47,6 +47,8 @@ const (
 func TestMonth_InTheLife(t *testing.T) {
 	m := startMonth(t)
 	m.upgrade()
+	m.isUpgraded = true
+	m.setDefault(api.Placement{Sites: []string{"a", "b"}, LocalCopies: 2, Mode: "async", Failover: "auto", DegradeAfterMs: 5000, LeaseMs: 16_000})
 	for end := time.Now().Add(*monthFor); time.Now().Before(end); {
 		m.stage++
 		kind := m.takeStep()
@@ -70,7 +72,8 @@ type month struct {
 	journal *hostJournal
 	gauges  *gauges
 	// surveys has the protections in each folder of wards after the previous step.
-	surveys map[string]safeguardtest.Survey
+	surveys    map[string]safeguardtest.Survey
+	isUpgraded bool
 }
 
 func startMonth(t *testing.T) *month {
@@ -78,7 +81,7 @@ func startMonth(t *testing.T) *month {
 	seed, dir := testkit.Seed(t), openFolder(t)
 	w := &trial{
 		t: t, ctx: t.Context(), plan: trialPlan{Seed: seed}, record: evidence.Of(t), tally: &tally{}, begun: time.Now(), askAt: elder,
-		dir: dir, hosts: []string{"a1", "b1", "c1"}, clients: map[string]*api.Client{}, mounts: map[string]string{},
+		dir: dir, hosts: []string{"a1", "b1", "c1", "a2"}, clients: map[string]*api.Client{}, mounts: map[string]string{},
 	}
 	m := &month{trial: w, dice: rand.New(rand.NewPCG(seed, 1)), journal: &hostJournal{trial: w}}
 	m.surveys = map[string]safeguardtest.Survey{}
@@ -176,7 +179,7 @@ func (m *month) populate() {
 
 // somePlacement draws a placement whose times are long enough for two cores that also emulate two guests.
 func (m *month) somePlacement() api.Placement {
-	p := (&drawer{roster: m.roster, dice: m.dice}).somePlacement("")
+	p := (&drawer{roster: m.roster, dice: m.dice, isEarlier: !m.isUpgraded}).somePlacement("")
 	p.DegradeAfterMs, p.LeaseMs, p.MaxLossMs = min(5*p.DegradeAfterMs, patientMs), 4*p.LeaseMs, 4*p.MaxLossMs
 	return p
 }

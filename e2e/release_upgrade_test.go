@@ -42,6 +42,43 @@ func TestRelease_AClusterIsUpgradedHostByHost(t *testing.T) {
 	}
 }
 
+// A room of three hosts with a distant site is upgraded from release 0.5 under its guests.
+//
+//test:slow
+func TestRelease_LocalCopiesWaitForTheLastHost(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t, "room")
+	c := found(t, m, m.install(t, releasedProgram(t, "46449f0"), "old"), "a1", "a2", "a3", "b1")
+	c.program = m.install(t, program, "new")
+	guests := []*steadyGuest{c.startGuest(t, "a1", "counted"), c.startGuest(t, "a1", "local")}
+	run(t, c.hosts["a1"], "placement", "set", "counted", "--copies", "3", "--mode", "sync")
+	run(t, c.hosts["a1"], "placement", "set", "local", "--replicas", "b")
+	local := []string{"placement", "set", "local", "--local-copies", "3", "--replicas", "b"}
+	for i, host := range c.names {
+		if _, err := c.hosts["a1"].Run(t.Context(), local...); i > 0 && (err == nil || !strings.Contains(err.Error(), "runs an earlier release")) {
+			t.Errorf("local copies before %s is upgraded: %v", host, err)
+		}
+		check(t, c.hosts[host].Stop())
+		check(t, c.start(t, host))
+		for _, other := range c.names {
+			run(t, c.hosts[other], "status", "--wait")
+		}
+		for _, guest := range guests {
+			guest.waitProgress(t)
+		}
+	}
+	run(t, c.hosts["a1"], local...)
+	for _, guest := range guests {
+		testkit.Wait{Limit: sitesPatience + time.Minute}.Until(t, guest.volume+" has two copies in sync", func() bool {
+			var p api.Placement
+			check(t, json.Unmarshal([]byte(run(t, c.hosts["a1"], "--json", "placement", "get", guest.volume)), &p))
+			return len(p.Protection.InSyncHosts) == 2 && guest.acked.Load() > 4*upgradeBlocks
+		})
+		guest.end(t)
+		guest.verify(t)
+	}
+}
+
 func (c *testCluster) upgrade(t *testing.T, release string) {
 	image := filepath.Join(c.m.dir, "image")
 	check(t, os.WriteFile(image, bootSector(), 0o600))

@@ -320,6 +320,9 @@ func (w *trial) judge(b *blow, v *ward, f *fate) error {
 
 // covers reports whether the placement of a ward promises something for a loss.
 func (w *trial) covers(b *blow, v *ward) bool {
+	if v.placement.Mode != "sync" { // Only its local copies are in sync, and only site a has hosts for them.
+		return b.majority && len(b.hosts) == 1 && siteOf(b.hosts[0]) == "a"
+	}
 	return b.majority && (len(b.hosts) == 1 || v.placement.CopyCount > 1 || len(v.placement.Sites) > 1)
 }
 

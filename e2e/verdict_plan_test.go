@@ -91,7 +91,9 @@ type drawer struct {
 	roster
 	dice  *rand.Rand
 	focus focus
-	wards []*wardPlan // Host is the expected owner, or empty if the cluster has chosen one
+	// isEarlier says that a host runs a release without local copies.
+	isEarlier bool
+	wards     []*wardPlan // Host is the expected owner, or empty if the cluster has chosen one
 }
 
 func drawTrial(seed uint64, f focus, rounds int) trialPlan {
@@ -104,6 +106,8 @@ func drawTrial(seed uint64, f focus, rounds int) trialPlan {
 		d.hosts = []string{"a1", "a2", "a3"}
 	case n == 4:
 		d.hosts, p.Lopsided = []string{"a1", "b1", "a2"}, true
+	case n < 7: // a room and a distant site
+		d.hosts, d.witness = []string{"a1", "b1", "c1", "a2", "a3"}, "c1"
 	}
 	p.Hosts, p.Witness = d.hosts, d.witness
 	p.RTT = oneOf(d, 2*time.Millisecond, 10*time.Millisecond, 40*time.Millisecond)
@@ -138,7 +142,7 @@ func (d *drawer) somePlacement(host string) (p api.Placement) {
 	case n == 0 && host != "":
 		return api.Placement{CopyCount: 1}
 	case n < 4:
-		p.CopyCount = oneOf(d, 2, max(2, len(sites)))
+		p.CopyCount = oneOf(d, 2, max(2, len(sites)), 3)
 	case n < 6 || host == "":
 		p.Sites = sites
 	case len(others) == 0 || n < 8 && siteOf(host) == "a": // site a has a second host
@@ -147,15 +151,28 @@ func (d *drawer) somePlacement(host string) (p api.Placement) {
 		p.Sites = []string{oneOf(d, others...)}
 	}
 	p.Mode, p.Failover = oneOf(d, "sync", "async"), oneOf(d, "auto", "auto", "auto", "manual")
-	if p.Mode == "sync" {
+	if d.dice.IntN(3) == 0 && !d.isEarlier {
+		d.addLocalCopies(&p)
+	}
+	if p.Mode == "sync" || p.LocalCopies > 1 {
 		p.DegradeAfterMs = oneOf[int64](d, 1000, patientMs)
 	}
 	if p.Failover == "auto" {
-		if p.LeaseMs = oneOf[int64](d, 3000, 4000, 5000); p.Mode == "async" || d.dice.IntN(4) == 0 {
+		if p.LeaseMs = oneOf[int64](d, 3000, 4000, 5000); p.Mode == "async" && p.LocalCopies == 0 || d.dice.IntN(3) == 0 {
 			p.MaxLossMs = oneOf[int64](d, 4000, 4000, 6000)
 		}
 	}
 	return p
+}
+
+// addLocalCopies gives a placement local copies. At a site with one host they come to nothing.
+func (d *drawer) addLocalCopies(p *api.Placement) {
+	if len(d.dataSites()) == 1 {
+		p.Sites, p.CopyCount, p.Mode = nil, 0, "sync"
+	} else if len(p.Sites) < 2 {
+		p.Sites, p.CopyCount = d.dataSites(), 0
+	}
+	p.LocalCopies = oneOf(d, 2, 3)
 }
 
 func (d *drawer) someTime(most time.Duration) time.Duration {

@@ -20,7 +20,8 @@ const (
 )
 
 func placementText(p api.Placement) string {
-	return fmt.Sprintf("replicas %v copies %d %s %s degrade %d lease %d max-loss %d", p.Sites, p.CopyCount, p.Mode, p.Failover, p.DegradeAfterMs, p.LeaseMs, p.MaxLossMs)
+	return fmt.Sprintf("replicas %v copies %d local %d %s %s degrade %d lease %d max-loss %d",
+		p.Sites, p.CopyCount, p.LocalCopies, p.Mode, p.Failover, p.DegradeAfterMs, p.LeaseMs, p.MaxLossMs)
 }
 
 // draft adds a ward, which does not exist in the cluster yet.

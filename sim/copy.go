@@ -79,8 +79,9 @@ func (h *host) copyState(c *replica, v *core.View) protocol.CopyState {
 	if j := c.jump; j != nil {
 		s.Filling, s.Changing, s.ChangingTo = j.fills, !j.fills, j.to
 	}
-	// Here every host of a placed site keeps a copy, as after an upgrade. So sites have several to choose from.
-	here.Asked = v.Follows(h.site) && v.Placement.Mode != meta.ModeLazy && !core.PlacedWhole(v, here)
+	// Here every host of a placed site keeps a copy, as after an upgrade. So sites have several to choose from. A placement that counts
+	// hosts gets only those that it asks for.
+	here.Asked = !v.Placement.CountsHosts() && v.Follows(h.site) && v.Placement.Mode != meta.ModeLazy && !core.PlacedWhole(v, here)
 	s.Pressure = h.pressure(v, here)
 	return s
 }

@@ -52,6 +52,9 @@ func (w *World) streams() bool { return w.promises() && w.o.Seed/48%4 != 0 }
 
 // siteOf returns the site of a host. In every other world with promises, two hosts are neighbours.
 func (w *World) siteOf(n int) meta.SiteID {
+	if w.hasRoom() {
+		return w.siteInRoomWorld(n)
+	}
 	if n == 2 && w.promises() && w.o.Seed/24%2 == 1 {
 		n = 1
 	}
@@ -68,7 +71,7 @@ func (w *World) guard() {
 	if w.promises() {
 		level = meta.LevelPromises
 	}
-	if w.streams() && w.one(4) {
+	if w.streams() && !w.hasRoom() && w.one(4) {
 		w.after(w.between(time.Second, chaosMin), w.raiseLevel)
 	} else if w.streams() {
 		level = meta.LevelStreams
@@ -83,7 +86,7 @@ func (w *World) guard() {
 	w.commit(meta.Command{Op: w.protection()})
 }
 
-func (w *World) protection() meta.Protect {
+func (w *World) protection() meta.Op {
 	p := meta.Placement{Mode: meta.ModeSync, Failover: meta.FailoverAuto}
 	for _, h := range w.data() {
 		p.Sites = append(p.Sites, h.site)
@@ -103,7 +106,11 @@ func (w *World) protection() meta.Protect {
 	if w.streams() && w.maxLossMs == 0 && w.one(4) { // Flushes then go on without a majority.
 		p.Failover, timing.LeaseMs = meta.FailoverManual, 0
 	}
-	return meta.Protect{ID: w.guarded, Placement: p, Timing: timing}
+	op := meta.Protect{ID: w.guarded, Placement: p, Timing: timing}
+	if w.hasRoom() {
+		return w.roomPlacement(op)
+	}
+	return op
 }
 
 // congest stops the copies of the guarded volume for some seconds, while the log goes on.
@@ -195,6 +202,9 @@ func (h *host) markAway() {
 // flushedToSites records the position of a flush in mode sync.
 func (k *checker) flushedToSites(under tenure, f flush) {
 	k.w.count.SyncFlushes++
+	if p, _ := k.ref.PlacementOf(under.id); p.Local > 1 {
+		k.w.count.RoomFlushes++
+	}
 	if k.ref.Level() >= meta.LevelStreams {
 		k.streamedToMembers(under, f.acked)
 		return

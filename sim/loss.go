@@ -120,6 +120,9 @@ func (k *checker) canBeSucceeded(id scstore.VolumeID) {
 // succeeded compares the report of a takeover with the writes that it has lost (I14, I15).
 func (k *checker) succeeded(o meta.Succeed) {
 	k.w.count.Takeovers++
+	if p, _ := k.ref.PlacementOf(o.ID); p.Local > 1 {
+		k.w.count.RoomTakeovers++
+	}
 	lost := k.guest.after(o.Position)
 	if !o.Lossless {
 		k.w.count.BoundedTakeovers++

@@ -89,6 +89,7 @@ type Count struct {
 	Migrations, Migrated                                            int // of the running VM
 	Scheduled, Withheld                                             int // moves that the scheduler began; its checks without a majority
 	Notices, LeftLive, LeftCold                                     int
+	RoomFlushes, RoomTakeovers                                      int // of the guarded volume, while it had local copies
 	SyncFlushes, Takeovers                                          int // of the guarded volume
 	Surplus                                                         int // times that an owner found a copy in the in-sync set replaced
 	BoundedTakeovers, LostMs                                        int // that may have lost flushes; the spans of the writes that they have lost
@@ -106,6 +107,8 @@ type World struct {
 	trace  []string
 	err    error
 	count  Count
+
+	dataHosts int // So many of hosts come before the witness.
 
 	hosts    []*host
 	lostHost *host
@@ -226,14 +229,18 @@ func (w *World) build() {
 			w.weights[i] = 0
 		}
 	}
-	n := 3
+	w.dataHosts = 3
+	if w.hasRoom() {
+		w.dataHosts = w.roomHosts() + w.distantHosts()
+	}
+	n := w.dataHosts
 	if w.one(4) {
-		n = 4
+		n++
 	}
 	w.cut = make([][]bool, n)
 	for i := range n {
 		w.cut[i] = make([]bool, n)
-		h := &host{w: w, n: i, disk: meta.DiskID(fmt.Sprintf("disk-%c", 'a'+i)), site: w.siteOf(i), witness: i == 3}
+		h := &host{w: w, n: i, disk: meta.DiskID(fmt.Sprintf("disk-%c", 'a'+i)), site: w.siteOf(i), witness: i == w.dataHosts}
 		w.hosts = append(w.hosts, h)
 		h.start()
 	}
@@ -272,9 +279,9 @@ func (w *World) place(id scstore.VolumeID) {
 }
 
 // data returns the hosts that have volumes.
-func (w *World) data() []*host { return w.hosts[:3] }
+func (w *World) data() []*host { return w.hosts[:w.dataHosts] }
 
-func (w *World) anyData() *host { return w.hosts[w.rng.IntN(3)] }
+func (w *World) anyData() *host { return w.hosts[w.rng.IntN(w.dataHosts)] }
 
 func (w *World) anyVolume() scstore.VolumeID { return w.volumes[w.rng.IntN(len(w.volumes))] }
 
@@ -410,6 +417,9 @@ func (w *World) unsettledVolume(id scstore.VolumeID) error {
 			owner.disk, id[0], t.Fence, owner.acknowledges(c), c.Fence, len(c.Pending), c.open.missing)
 	}
 	p, _ := ref.PlacementOf(id)
+	if p.CountsHosts() {
+		return w.lacksCopies(id)
+	}
 	for _, h := range w.data() {
 		placed := slices.Contains(p.Sites, h.site) && p.Mode != meta.ModeLazy && !h.lost && h != owner && r.Head != (scstore.Position{})
 		if placed && !slices.Contains(ref.CompleteHolders(id, r.Head), h.disk) {

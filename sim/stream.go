@@ -189,7 +189,7 @@ func (k *checker) survives(h *host, id scstore.VolumeID, flushed content) bool {
 func (k *checker) streamedToMembers(under tenure, flushed content) {
 	now, _ := k.ref.Holder(under.id)
 	placement, inSync := k.ref.PlacementOf(under.id)
-	if l := k.lines[under]; l.promoted || placement.Mode != meta.ModeSync {
+	if l := k.lines[under]; l.promoted || !placement.Waits() {
 		return
 	}
 	for b := range flushed {

@@ -58,7 +58,7 @@ func Behind(replicas []meta.Replica, name func(meta.HostID) string) map[string]i
 	for _, r := range replicas {
 		newer := 0
 		for _, other := range replicas {
-			if other.Complete.Compare(r.Complete) > 0 {
+			if other.Complete.Compare(r.Complete) > 0 && !r.Synced { // A copy in sync has more than it has reported.
 				newer++
 			}
 		}

@@ -17,6 +17,12 @@ type (
 	Adopt      = volumes.Adopt
 )
 
+// LevelHosts is that of package subject.
+const LevelHosts = subject.LevelHosts
+
+// PlaceOnHosts is that of package volumes.
+type PlaceOnHosts = volumes.PlaceOnHosts
+
 // AdoptedPosition is that of package volumes.
 func AdoptedPosition(f scstore.Fence, parent scstore.Position) scstore.Position {
 	return volumes.AdoptedPosition(f, parent)

@@ -1,6 +1,7 @@
 package meta
 
 import (
+	"cmp"
 	"slices"
 
 	"scstore"
@@ -28,7 +29,8 @@ func (s *State) PlacedWith(id scstore.VolumeID, next Placement) []scstore.Volume
 	was, _ := s.PlacementOf(id)
 	others := slices.DeleteFunc(vm.Volumes(), func(other scstore.VolumeID) bool {
 		own, _ := s.PlacementOf(other)
-		follows := other == vm.Seed || other == vm.Variables || own.Mode == 0 || own.Mode == was.Mode && slices.Equal(own.Sites, was.Sites)
+		same := own.Mode == was.Mode && own.Local == was.Local && slices.Equal(own.Sites, was.Sites)
+		follows := other == vm.Seed || other == vm.Variables || own.Mode == 0 || same
 		return other == id || was.Failover != FailoverAuto && next.Failover != FailoverAuto && (id != vm.Disks[0].Volume || !follows)
 	})
 	return append(others, id)
@@ -47,7 +49,7 @@ func (s *State) Inherited(vm *VM) (ops []Op) {
 	for _, op := range Share(now) {
 		switch {
 		case s.Level() >= LevelPromises:
-			ops = append(ops, op)
+			ops = append(ops, op.Entry())
 		case op.Placement.Protects():
 			ops = append(ops, op.Protect)
 		default:
@@ -92,7 +94,7 @@ func stricter(t Timing, v PlaceVolume) Timing {
 	if v.Placement.Failover == FailoverAuto {
 		t.LeaseMs, t.MaxLossMs = min(t.LeaseMs, v.Timing.LeaseMs), min(t.MaxLossMs, v.Timing.MaxLossMs)
 	}
-	if v.Placement.Mode == ModeSync && t.DegradeMs != 0 {
+	if v.Placement.Waits() && t.DegradeMs != 0 {
 		t.DegradeMs = max(t.DegradeMs, v.Timing.DegradeMs)
 	}
 	return t
@@ -100,15 +102,24 @@ func stricter(t Timing, v PlaceVolume) Timing {
 
 // covers reports whether a placement gives at least the copies that another one gives.
 func covers(has, wants PlaceVolume) bool {
-	switch mode := wants.Placement.Mode; {
-	case wants.Placement.Copies() && has.Placement.Mode < mode:
+	h, w := has.Placement, wants.Placement
+	switch {
+	case w.Copies() && h.Mode < distantMode(w), max(h.Local, 1) < w.Local:
 		return false
-	case mode == ModeSync && wants.Timing.DegradeMs == 0 && has.Timing.DegradeMs != 0:
+	case w.Waits() && wants.Timing.DegradeMs == 0 && has.Timing.DegradeMs != 0:
 		return false
 	case wants.Terms.Copies > 0: // any sites will do
-		return len(has.Placement.Sites) >= len(wants.Placement.Sites)
+		return len(h.Sites) >= len(w.Sites) && len(h.Sites)+len(h.Extra) >= len(w.Sites)+len(w.Extra)
 	}
-	return !slices.ContainsFunc(wants.Placement.Sites, func(site SiteID) bool { return !slices.Contains(has.Placement.Sites, site) })
+	return !slices.ContainsFunc(w.Sites, func(site SiteID) bool { return site != w.Home && !slices.Contains(h.Sites, site) })
+}
+
+// distantMode returns the mode of a placement, or 0 if it has only local copies.
+func distantMode(p Placement) Mode {
+	if p.Local > 0 && !slices.ContainsFunc(p.Sites, func(site SiteID) bool { return site != p.Home }) {
+		return 0
+	}
+	return p.Mode
 }
 
 // widen returns a placement with the failover of one, and the copies of both.
@@ -116,14 +127,18 @@ func widen(p, other PlaceVolume) PlaceVolume {
 	if !other.Placement.Copies() || covers(p, other) {
 		return p
 	}
-	sites := slices.Compact(slices.Sorted(slices.Values(slices.Concat(p.Placement.Sites, other.Placement.Sites))))
-	if len(sites) <= MaxPlacementSites {
+	a, b := p.Placement, other.Placement
+	if sites := slices.Compact(slices.Sorted(slices.Values(slices.Concat(a.Sites, b.Sites)))); len(sites) <= MaxPlacementSites {
 		p.Placement.Sites = sites
 	}
-	if other.Placement.Mode == ModeSync && (p.Placement.Mode != ModeSync || other.Timing.DegradeMs == 0) {
+	if b.Waits() && (!a.Waits() || other.Timing.DegradeMs == 0) {
 		p.Timing.DegradeMs = other.Timing.DegradeMs
 	}
-	p.Placement.Mode, p.Terms = max(p.Placement.Mode, other.Placement.Mode), PlacementTerms{}
+	if len(b.Extra) > len(a.Extra) {
+		p.Placement.Extra = b.Extra
+	}
+	p.Placement.Mode = cmp.Or(max(distantMode(a), distantMode(b)), ModeSync)
+	p.Placement.Local, p.Placement.Home, p.Terms = max(a.Local, b.Local), cmp.Or(a.Home, b.Home), PlacementTerms{}
 	return p
 }
 

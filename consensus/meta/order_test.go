@@ -208,6 +208,8 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 			c.Op = firstBytes(byte(n*n/4), 40)
 		case seed%12 == 5 && random.IntN(10) == 0:
 			c.Op = []meta.Op{joinOf(a, other.disk()), adoptionOf(a, other.disk())}[random.IntN(2)]
+		case seed%12 == 5 && random.IntN(20) == 0:
+			c.Op = inRoom(byte(1+random.IntN(2)), 2, other.site())
 		case a.Group() != meta.GroupNamespace && random.IntN(2) == 0:
 			c.Op = other.op()
 		}

@@ -122,6 +122,9 @@ var subjects = []struct {
 	{ops: volumes.StreamOps, scope: subject.ScopeVolumes, level: LevelStreams, init: func(s *State) subject.Part {
 		return volumes.Streams{State: &s.volumeState}
 	}},
+	{ops: volumes.HostOps, scope: subject.ScopeVolumes, level: LevelHosts, init: func(s *State) subject.Part {
+		return volumes.Hosts{State: &s.volumeState}
+	}},
 }
 
 // Together returns the volumes that fail over with one, ascending: those of its VM or its tie, or else the volume alone.

@@ -113,6 +113,7 @@ func clusterCommands() map[string]meta.Command {
 	list["keep_first_bytes"] = firstBytes(1, 40)
 	list["join_member"] = meta.JoinMember{ID: id, Fence: 3, Disk: diskB, Head: pos(3, 9), OwnerBoot: 4, DiskBoot: 5}
 	list["adopt"] = meta.Adopt{Succeed: succeed(1), From: diskC, Members: []meta.DiskID{diskB, diskC}, ByCluster: true}
+	list["place_on_hosts"] = meta.PlaceOnHosts{Place: withExtra(inRoom(1, 3, siteB).Place, siteB)}
 	list["tie"] = tie(diskA, 1, 2)
 	list["expire_maintenance"] = meta.Expire{Lapses: []meta.Lapse{{Kind: meta.LeaseMaintenance, Renewal: 6, LeftMs: 9}}}
 	list["set_identity"] = setIdentity

@@ -36,6 +36,9 @@ type DrillReport struct {
 	Passed   bool           `json:"passed"` // by all VMs
 	Verdicts []DrillVerdict `json:"verdicts"`
 	Warnings []string       `json:"warnings,omitempty"`
+
+	// IfLost has for each VM what the loss of its host and of its site would do. A drill boots it at only one of the successors.
+	IfLost []IfLost `json:"if_lost,omitempty"`
 }
 
 // DrillVerdict is the result of a drill for one VM.

@@ -108,6 +108,8 @@ func outcomeOf(result Result, err error) (job.State, json.RawMessage) {
 		err = result.Evacuation.Err()
 	} else if result.Departure != nil {
 		err = result.Departure.Err()
+	} else if result.Site != nil {
+		err = result.Site.Err()
 	}
 	if err != nil {
 		e, _ := NewError(err)

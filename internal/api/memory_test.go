@@ -21,6 +21,7 @@ type memory struct {
 	api.Accounts  // nil, too
 	api.Scheduling
 	api.Protecting
+	api.FailingOver
 	api.Limiting
 	api.Histories
 	api.Undeleting

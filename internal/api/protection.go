@@ -19,6 +19,8 @@ type Protection struct {
 	// Manual says why a person would have to promote the volume; empty: another host takes over.
 	Manual   string    `json:"manual,omitempty"`
 	Takeover *Takeover `json:"takeover,omitempty"` // the last one
+
+	InSyncHosts []string `json:"in_sync_hosts,omitempty"` // SITE/HOST of the copies for which flushes wait
 }
 
 // Takeover is the report of an automatic failover. Times are by the clock of the host that has carried it out.

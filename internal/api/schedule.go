@@ -137,6 +137,8 @@ type Figures struct {
 	RoomBytes        *int64 `json:"room_bytes,omitempty"`        // as in DiskSpace
 
 	Version string `json:"version,omitempty"` // of its program; releases up to 0.4 do not say it
+
+	Rebuilds *Rebuilds `json:"rebuilds,omitempty"`
 }
 
 // Measurements is what one host knows for the scheduler.

@@ -21,6 +21,7 @@ type Service interface {
 	Using
 	LibvirtService
 	Protecting
+	FailingOver
 	Limiting
 	Histories
 	Undeleting

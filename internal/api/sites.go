@@ -160,6 +160,10 @@ type Placement struct {
 	Warnings []string `json:"warnings,omitempty"`
 	// From names the volume or the folder on which the placement is set. Requests do not set it.
 	From string `json:"from,omitempty"`
+
+	// LocalCopies asks for that many copies at the owner's site, the owner's included. Flushes wait for them, and Mode then describes the
+	// other sites. CopyCount includes them.
+	LocalCopies int `json:"local_copies,omitempty"`
 }
 
 // CopyInfo is one host's copy of a volume.

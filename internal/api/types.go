@@ -170,6 +170,17 @@ type Status struct {
 	// Alerts are the first MaxAlerts problems that doctor finds without reading data.
 	Alerts []Finding `json:"alerts,omitempty"`
 	Drains []Drain   `json:"drains,omitempty"` // of all hosts
+
+	Rebuilds *Rebuilds `json:"rebuilds,omitempty"` // of this host
+}
+
+// Rebuilds describes the first copies that a host fetches of volumes which are in use, as after the loss of another host.
+type Rebuilds struct {
+	Running int `json:"running"`
+	Waiting int `json:"waiting"` // Those with the fewest copies come first.
+	// These two are about the running ones.
+	DoneBytes  int64 `json:"done_bytes"`
+	TotalBytes int64 `json:"total_bytes"`
 }
 
 // Lacking is a copy for which a host has no space. The host starts it again once there is
@@ -324,6 +335,7 @@ type Result struct {
 	Applied      *Applied       `json:"applied,omitempty"`
 	Departure    *DrainReport   `json:"departure,omitempty"`
 	Drill        *DrillReport   `json:"drill,omitempty"`
+	Site         *SiteReport    `json:"site,omitempty"` // of a failover or a failback
 
 	Backup       *BackupReport       `json:"backup,omitempty"`
 	Verification *BackupVerification `json:"verification,omitempty"`

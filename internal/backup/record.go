@@ -271,7 +271,7 @@ func (st *state) placedHolders(s *subject, at positions) (hosts []meta.HostID) {
 		placement, _ := state.PlacementOf(s.IDs[0])
 		for _, r := range state.Replicas(s.IDs[0]) {
 			lacks := func(id scstore.VolumeID) bool { return !slices.Contains(state.CompleteHolders(id, at[id]), r.Disk) }
-			if placement.Mode != meta.ModeLazy && slices.Contains(placement.Sites, r.Site) && !slices.ContainsFunc(s.IDs, lacks) {
+			if placement.ModeAt(r.Site) > meta.ModeLazy && !slices.ContainsFunc(s.IDs, lacks) {
 				hosts = append(hosts, r.Disk)
 			}
 		}

@@ -79,10 +79,10 @@ func (f *fleet) settle() {
 	for _, h := range f.hosts {
 		testkit.Eventually(f.t, "the cluster has settled for "+h.o.Name, func() bool {
 			c, err := h.Cluster(f.t.Context())
-			stay := 0
+			var stay []string
 			for _, p := range c.Hosts {
 				if p.State == "active" && p.Leaving == nil {
-					stay++
+					stay = append(stay, p.Site)
 				}
 			}
 			return err == nil && c.Majority && !slices.ContainsFunc(c.Hosts, func(p api.Peer) bool { return p.State == "joining" }) &&
@@ -92,10 +92,22 @@ func (f *fleet) settle() {
 					})
 				}) &&
 				!slices.ContainsFunc(c.Groups, func(g api.Group) bool {
-					return g.Leader == "" || len(g.Voters) != map[bool]int{true: 3, false: 1}[stay >= 3]
+					return g.Leader == "" || len(g.Voters) != votersFor(stay, f.names[0][:1])
 				})
 		})
 	}
+}
+
+// votersFor returns the number of voters that docs/sites.md gives for hosts at some sites.
+func votersFor(sites []string, first string) int {
+	atFirst := len(slices.DeleteFunc(slices.Clone(sites), func(site string) bool { return site != first }))
+	switch {
+	case len(sites) < 3:
+		return 1
+	case len(sites) >= 5 && atFirst != 2 && len(slices.Compact(slices.Sorted(slices.Values(sites)))) <= 2:
+		return 5
+	}
+	return 3
 }
 
 // on returns the hosts that are switched on.

@@ -112,6 +112,7 @@ type Host struct {
 	network.Outside
 	*condition
 	protecting
+	api.FailingOver
 	api.Limiting
 	api.Histories
 	api.Undeleting

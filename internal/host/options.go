@@ -95,6 +95,7 @@ type Options struct {
 	openStack        api.Addr
 	access           socketAccess
 	awayAfter        time.Duration  // see protection.Options
+	replaceAfter     time.Duration  // see replica.Options
 	withoutCompute   bool           // the host has no VMs, scheduler, drills or libvirt, and none of their calls may be made
 	hypervisor       vmm.Hypervisor // runs the virtual machines; nil: QEMU
 }

@@ -29,7 +29,7 @@ func guardedAt(sites ...string) api.Placement {
 func (f *fleet) volume(host, name string, p api.Placement) {
 	f.t.Helper()
 	sure(f.hosts[host].CreateVolume(f.t.Context(), api.CreateVolume{Name: name, SizeBytes: diskBytes}))(f.t)
-	if f.write(name, 0, 1); len(p.Sites) > 0 || p.CopyCount > 0 {
+	if f.write(name, 0, 1); len(p.Sites) > 0 || p.CopyCount > 0 || p.LocalCopies > 0 {
 		sure(f.hosts[host].SetPlacement(f.t.Context(), name, p))(f.t)
 	}
 }

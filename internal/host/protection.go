@@ -26,7 +26,7 @@ func (h *Host) Measure(ctx context.Context, brief bool) (m api.Measurements, err
 		m, err = h.scheduling.Measure(ctx, brief)
 	}
 	m.Full, m.RoomBytes = h.diskIsFull(), h.room(ctx)
-	m.Version = h.o.Version
+	m.Version, m.Rebuilds = h.o.Version, h.Census.Rebuilds()
 	return m, err
 }
 
@@ -36,7 +36,7 @@ func (h *Host) HostList(ctx context.Context) ([]api.Peer, error) {
 	for _, host := range list {
 		if host.Here && host.Figures != nil {
 			host.Full, host.RoomBytes = h.diskIsFull(), h.room(ctx)
-			host.Version = h.o.Version
+			host.Version, host.Rebuilds = h.o.Version, h.Census.Rebuilds()
 		}
 	}
 	return list, err

@@ -5,6 +5,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
 	"slices"
@@ -62,6 +63,7 @@ type protected struct {
 	mount   mount.Files
 	trouble trouble
 	origin  origin
+	local   bool // its placement also asks for a local copy
 	apart   bool // the volumes that it is combined with are in another Raft group
 
 	dir, safe, weak string // folders; the last two have strong and weak policies
@@ -85,7 +87,7 @@ func (o outcome) isRefusal() bool { return o.err != nil && !o.unknown }
 
 func (p *protected) errorf(format string, args ...any) {
 	p.t.Helper()
-	p.t.Errorf("%s (%s, %s, apart: %t): %s", p.name, p.dir, p.origin, p.apart, fmt.Sprintf(format, args...))
+	p.t.Errorf("%s (%s, %s, apart: %t, local: %t): %s", p.name, p.dir, p.origin, p.apart, p.local, fmt.Sprintf(format, args...))
 }
 
 func (p *protected) hasVM() bool { return p.has(needsVM) || p.origin == fromVM }
@@ -107,6 +109,14 @@ func (p *protected) firstDisk() string {
 
 func (p *protected) survey() safeguardtest.Survey { return safeguardtest.Await(p.t, p.Client, p.dir) }
 
+func (p *protected) strongPlacement() api.Placement {
+	placement := neverDegrading("b")
+	if p.local {
+		placement.LocalCopies = 2
+	}
+	return placement
+}
+
 // build creates the folders, the volume and what surrounds it.
 func (p *protected) build() {
 	ctx, owner := p.t.Context(), p.f.hosts["a1"]
@@ -118,7 +128,7 @@ func (p *protected) build() {
 	}
 	p.disk, p.vm = home+"disk", home+"vm"
 	sure(p.CreateProject(ctx, api.SetProject{Name: strings.TrimSuffix(p.dir, "/")}))(p.t)
-	p.f.setDefault(p.safe, new(neverDegrading("b")))
+	p.f.setDefault(p.safe, new(p.strongPlacement()))
 	p.f.setDefault(p.weak, &api.Placement{Sites: []string{"b"}})
 	p.f.folderPolicies(p.safe, longRetention)
 	p.f.folderPolicies(p.weak, briefest)
@@ -134,7 +144,7 @@ func (p *protected) build() {
 		p.f.vm("a1", api.CreateVM{Name: p.vm, Volumes: disks})
 	}
 	if p.origin != fromFolder {
-		sure(p.SetPlacement(ctx, p.firstDisk(), neverDegrading("b")))(p.t)
+		sure(p.SetPlacement(ctx, p.firstDisk(), p.strongPlacement()))(p.t)
 		p.f.folderPolicies(p.family(), longRetention)
 	}
 	p.givePast()
@@ -352,6 +362,7 @@ func newOrdeal(t *testing.T, trouble trouble, commands []protectedCommand, origi
 		}
 	}
 	o.open([]string{"a1", "b1", "c1"})
+	dice := rand.New(rand.NewPCG(testkit.Seed(t), uint64(len(commands[0].name))))
 	o.image("a1", "base")
 	o.addTarget(t.TempDir())
 	asked := "c1"
@@ -364,7 +375,7 @@ func newOrdeal(t *testing.T, trouble trouble, commands []protectedCommand, origi
 			for _, apart := range slices.Compact([]bool{false, c.has(combines)}) {
 				if origin != fromVM || !c.has(needsNoVM) {
 					p := &protected{Client: client, protectedCommand: c, t: t, f: o.fleet, mount: files, trouble: trouble}
-					p.origin, p.apart = origin, apart
+					p.origin, p.apart, p.local = origin, apart, dice.IntN(2) == 0
 					p.dir, o.all = fmt.Sprintf("p%d/", len(o.all)), append(o.all, p)
 				}
 			}

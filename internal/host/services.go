@@ -19,6 +19,7 @@ import (
 	"scstore/internal/control"
 	"scstore/internal/control/health"
 	"scstore/internal/control/problem"
+	"scstore/internal/frontend/failover"
 	"scstore/internal/frontend/guard"
 	"scstore/internal/frontend/members"
 	"scstore/internal/frontend/openstack/compute"
@@ -44,6 +45,7 @@ func (h *Host) openServices(ctx context.Context) error {
 	if !h.o.withoutCompute {
 		h.openCompute(networkCluster)
 	}
+	h.FailingOver = &failover.Service{Here: h.disk(), Log: h.cluster, Outlook: h.protector.Verdicts.Outlook, Volumes: h.Mover, Machines: h}
 	h.openSafeguard()
 	h.openMount()
 	return nil

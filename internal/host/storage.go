@@ -31,7 +31,7 @@ func (h *Host) openStorage(ctx context.Context) (err error) {
 	h.replicas, err = replica.Open(ctx, replica.Options{
 		Disk: log.Disk(), Site: log.Site(), Boot: log.Boot(), Groups: cluster.VolumeGroupIDs(),
 		Dir: filepath.Join(h.o.Dir, folder.Replicas), TraceDir: filepath.Join(h.o.Dir, folder.Traces),
-		FilesEqual: h.folder.ClosedWell(h.blocks), Laggings: laggings,
+		FilesEqual: h.folder.ClosedWell(h.blocks), Laggings: laggings, ReplaceAfter: h.o.replaceAfter,
 		Blocks: h.blocks, Log: replicaLog{log}, Net: replicaNet{log.Net()}, HostName: log.HostName, Projects: &projects{view: log.View},
 		Successors: h.placer.Successors, Hears: log.Hears, Raise: log.Raise, Wanted: lifecycle.InDrive(log, log.Disk()),
 		Recoveries: log.Incarnation() - 1, Witness: log.Witness(), CheckLogSpace: log.CheckSpace, Logger: h.log, Registerer: h.registry,

@@ -102,17 +102,28 @@ func (s Subject) EndRun(id scstore.VolumeID, byCluster bool) {
 	if v == nil || v.Run == 0 || v.ended() {
 		return
 	}
-	failed := VMReport{Run: v.Run, State: VMFailed, Disk: s.vmDisk(v), Detail: "a disk was promoted"}
+	failed := VMReport{Run: v.Run, State: VMFailed, Disk: s.vmDisk(v), Detail: detailPromoted}
 	if failed.Disk == "" {
 		return
 	}
 	s.edit(v, func() { v.lose(failed, byCluster) })
 }
 
+// These say why a run has ended with the loss of its disks. They are stored, so they must not change.
+const (
+	detailPromoted  = "a disk was promoted"
+	detailTakenOver = "its host was lost, and its disks were taken over"
+)
+
+// EndedByFailover reports whether the VM's last run has ended because a promote or a takeover took its disks.
+func (r VMReport) EndedByFailover() bool {
+	return r.State == VMFailed && (r.Detail == detailPromoted || r.Detail == detailTakenOver)
+}
+
 // lose records that the latest run has failed with the loss of its disks.
 func (v *VM) lose(failed VMReport, byCluster bool) {
 	if byCluster {
-		failed.Detail = "its host was lost, and its disks were taken over"
+		failed.Detail = detailTakenOver
 		if v.Restart != RestartAnywhere {
 			v.Wanted = VMStopped
 		} else if v.Wanted == VMMoving {

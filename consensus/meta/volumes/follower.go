@@ -13,7 +13,8 @@ import (
 // the log, for each copy. It keeps that word until it has applied the entry that takes it back, and stalls if it cannot.
 
 // SyncDisk says whether flushes wait for one disk. Its site is in the in-sync set as long as one of its disks is.
-// From subject.LevelStreams on, a disk joins by JoinMember. Errors: ErrNotFound, ErrFenced; for joining, those of JoinInSync.
+// From subject.LevelStreams on, a disk joins by JoinMember. Errors: ErrNotFound, ErrFenced; for joining, those of JoinInSync; for leaving,
+// ErrBusy if the placement never degrades, counts hosts, and cannot go on without this one (Placement.MayGoOnWithout).
 type SyncDisk struct {
 	ID     scstore.VolumeID
 	Fence  scstore.Fence // of the owner
@@ -70,6 +71,9 @@ func (o SyncDisk) apply(s *State) subject.Result {
 	if o.Synced && s.group.Level >= subject.LevelStreams { // It may be a late one, of which the owner no longer thinks.
 		return v.refuse(subject.CodeStale)
 	}
+	if r, _ := subject.Find(v.replicas, o.Disk, compareReplica); !o.Synced && r != nil && r.synced && s.isAtFloor(v, r) {
+		return v.refuse(subject.CodeLastCopy)
+	}
 	return s.setSynced(v, o.Disk, o.Synced)
 }
 
@@ -80,7 +84,7 @@ func (s *State) setSynced(v *volume, d scstore.DiskID, synced bool) subject.Resu
 	case synced == (r != nil && r.synced):
 	case !synced:
 		s.unsync(v, r)
-	case v.placement.Mode != ModeSync || !slices.Contains(v.placement.Sites, s.siteOf(d)) || d == v.Holder:
+	case v.placement.ModeAt(s.siteOf(d)) != ModeSync || d == v.Holder:
 		return v.refuse(subject.CodeNotPlaced)
 	case r == nil || !r.holds(v.Head):
 		return v.refuse(subject.CodeIncomplete)
@@ -145,9 +149,8 @@ func (s *State) tidySynced(v *volume) {
 func (s *State) syncFormer(v *volume, former scstore.DiskID) {
 	r, _ := subject.Find(v.replicas, former, compareReplica)
 	site, p := s.siteOf(former), v.placement
-	wanted := slices.Contains(p.Sites, site) && (site != s.siteOf(v.Holder) || len(p.Sites) == 1)
 	switch {
-	case s.group.Level < subject.LevelPromises || p.Mode != ModeSync || !wanted:
+	case s.group.Level < subject.LevelPromises || p.ModeAt(site) != ModeSync || p.CopiesAt(site, s.siteOf(v.Holder)) == 0:
 	case r != nil && r.holds(v.Head):
 		s.sync(v, r)
 	case site != s.siteOf(v.Holder):

@@ -152,11 +152,12 @@ func (v *volume) continues(at scstore.Position) bool {
 	return p != nil && p.Line == 0
 }
 
-// follows reports whether a disk has a copy of each volume, and their placements keep these up to date.
+// follows reports whether a disk has a copy of each volume, and their placements keep these up to date by moments. A local copy gets every
+// write instead.
 func (s *State) follows(all machine, d scstore.DiskID) bool {
 	return !slices.ContainsFunc(all, func(v *volume) bool {
 		r, _ := subject.Find(v.replicas, d, compareReplica)
-		return r == nil || len(r.Holds) == 0 || d == v.Holder || !slices.Contains(v.placement.Sites, s.siteOf(d))
+		return r == nil || len(r.Holds) == 0 || d == v.Holder || v.placement.ModeAt(s.siteOf(d)) != ModeAsync
 	})
 }
 

@@ -270,6 +270,7 @@ func (o HandOff) apply(s *State) subject.Result {
 		v.handOver(h, m.To)
 		s.changeOwner(v, m.From)
 		s.syncFormer(v, m.From)
+		s.noteHandOff(v, m.From)
 	}
 	s.untieParted(m.Volumes)
 	for _, h := range o.Volumes {

@@ -113,9 +113,9 @@ func (p *past) wire(c *subject.Codec) {
 
 // exportLater returns what later levels add to a record that goes to another group: its terms, its past, and the
 // timing of its placement. The owner accepts the lease anew, because each group has its own sessions. Until it has named
-// the disks of the in-sync set again, flushes wait for any disk of each of its sites.
+// the disks of the in-sync set again, flushes wait for any disk of each of its sites, unless the record uses subject.LevelHosts.
 func (v *volume) exportLater(level subject.Level) string {
-	timed := level >= subject.LevelTies && v.placement.Protects()
+	timed := level >= subject.LevelTies && v.placement.Protects() || v.usesHosts()
 	if v.past.empty() && !timed {
 		return v.exportTerms()
 	}
@@ -124,6 +124,10 @@ func (v *volume) exportLater(level subject.Level) string {
 	v.past.wire(&c)
 	if timed {
 		v.protection.wireTiming(&c)
+	}
+	if v.usesHosts() {
+		v.wireHosts(&c)
+		v.wireMembers(&c)
 	}
 	return string(c.Bytes)
 }
@@ -141,9 +145,9 @@ func (s *State) fitToExport(v *volume) bool {
 	}
 	c := subject.Codec{Mode: subject.Writing}
 	v.wire(&c)
-	trial := &volume{promise: v.promise, past: v.past, protection: v.protection}
+	trial := &volume{promise: v.promise, past: v.past, protection: v.protection, displacedFrom: v.displacedFrom}
 	trial.wire(&subject.Codec{Mode: subject.Reading, Bytes: c.Bytes})
-	trial.past.points = slices.Clone(v.past.points)
+	trial.past.points, trial.placement = slices.Clone(v.past.points), v.placement
 	for len(trial.past.points) > 1 {
 		n := 0
 		trial.past.drop(func(RestorePoint) bool { n++; return n%2 == 0 })

@@ -31,16 +31,24 @@ const (
 	FailoverAuto   Failover = 2 // also the cluster, once the owner's session has expired
 )
 
-// Placement is a volume's policy.
+// Placement is a volume's policy. Only [PlaceOnHosts] can set the fields from Local on.
 type Placement struct {
 	Sites    []scstore.SiteID // ascending: the sites with replicas
 	Mode     Mode
 	Failover Failover
 	MaxLagMs int64 // maximum delay of a site in mode async before it is reported; 0 for no limit
+
+	// Local is the number of hosts at the owner's site that have the volume, including the owner. Flushes wait for them, so Mode
+	// describes only the other sites. With 0, the owner's site is like any other.
+	Local uint8
+	// Home is the owner's site if Local is set, and is then one of Sites. The log keeps it up to date.
+	Home scstore.SiteID
+	// Extra has one entry for each further copy at one of Sites, in ascending order.
+	Extra []scstore.SiteID
 }
 
-// SetPlacement sets a volume's policy. Sites that are not in it leave the in-sync set, and
-// so do all sites if the mode is not sync. Errors: ErrNotFound, ErrReadOnly for a branch.
+// SetPlacement sets a volume's policy. Sites leave the in-sync set unless they have mode sync
+// in it. Errors: ErrNotFound, ErrReadOnly for a branch.
 type SetPlacement struct {
 	ID        scstore.VolumeID
 	Placement Placement
@@ -75,10 +83,13 @@ func (p Placement) validate() error {
 	if p.Mode < ModeLazy || p.Mode > ModeSync || p.Failover < FailoverManual || p.Failover > FailoverAuto || p.MaxLagMs < 0 {
 		return fmt.Errorf("placement with mode %d, failover %d, lag %d ms: %w", p.Mode, p.Failover, p.MaxLagMs, scstore.ErrInvalid)
 	}
-	return subject.ValidateRising("sites", p.Sites)
+	return subject.ValidateAll(subject.ValidateRising("sites", p.Sites), p.validateCounts())
 }
 
 func (o SetPlacement) validate() error {
+	if o.Placement.CountsHosts() {
+		return fmt.Errorf("this operation cannot carry the number of hosts at a site: %w", scstore.ErrInvalid)
+	}
 	return subject.ValidateAll(subject.ValidateID(o.ID), o.Placement.validate())
 }
 
@@ -98,16 +109,18 @@ func (o SetPlacement) apply(s *State) subject.Result {
 	case v.Kind == KindBranch:
 		return v.refuse(subject.CodeImage)
 	}
-	v.placement = o.Placement
-	v.placement.Sites = slices.Clone(o.Placement.Sites)
-	v.inSync = slices.DeleteFunc(v.inSync, func(site scstore.SiteID) bool {
-		return o.Placement.Mode != ModeSync || !slices.Contains(o.Placement.Sites, site)
-	})
+	v.placement = o.Placement.clone()
+	v.leaveUnawaitedSites()
 	v.protection.replace(o.Placement)
 	s.placed(v)
 	s.changed(v)
 	s.followMoments(v)
 	return subject.Result{Code: subject.CodeOK, ID: o.ID}
+}
+
+// leaveUnawaitedSites removes the sites from the in-sync set for which the placement does not make flushes wait.
+func (v *volume) leaveUnawaitedSites() {
+	v.inSync = slices.DeleteFunc(v.inSync, func(site scstore.SiteID) bool { return v.placement.ModeAt(site) != ModeSync })
 }
 
 // held returns a volume that the owner with this fence may change.
@@ -144,7 +157,7 @@ func (o JoinInSync) apply(s *State) subject.Result {
 	case found:
 	case s.group.Level >= subject.LevelStreams && o.Site != s.siteOf(v.Holder): // See JoinMember.
 		return v.refuse(subject.CodeStale)
-	case v.placement.Mode != ModeSync || !slices.Contains(v.placement.Sites, o.Site):
+	case v.placement.ModeAt(o.Site) != ModeSync:
 		return v.refuse(subject.CodeNotPlaced)
 	case v.Head != (scstore.Position{}) && !s.siteComplete(v, o.Site, v.Head):
 		return v.refuse(subject.CodeIncomplete)

@@ -199,6 +199,10 @@ func (s *State) promote(o Promote, adopt *Adopt) subject.Result {
 	v.tethers = nil
 	v.tether(o.Holder)
 	s.changeOwner(v, former)
+	s.notePromote(v, former)
+	if lost := s.siteOf(former); s.group.Level >= subject.LevelHosts && v.protection.DegradeMs > 0 && lost != s.siteOf(o.Holder) {
+		s.doubtSite(v, lost) // The first flush would wait for that site, only to go on without it.
+	}
 	s.changed(v)
 	s.followMoments(v)
 	return subject.Result{Code: subject.CodeOK, ID: o.ID, Fence: v.Fence, Position: v.Head}

@@ -244,7 +244,9 @@ func (s *State) Degraded() []scstore.VolumeID {
 }
 
 func (v *volume) degraded() bool {
-	return v.placement.Mode == ModeSync && len(v.inSync) < len(v.placement.Sites)
+	return slices.ContainsFunc(v.placement.Sites, func(site scstore.SiteID) bool {
+		return v.placement.ModeAt(site) == ModeSync && !slices.Contains(v.inSync, site)
+	})
 }
 
 // ProtectionOf returns the timing of a volume's placement, and what has come of it.

@@ -180,6 +180,8 @@ type Replica struct {
 	Outdated   bool             // it lacks flushed writes that a successor has adopted, even if its site is in the in-sync set
 	WithinMs   int64            // see BoundLag
 	Kept, Next scstore.Position // in the moment of its VM that the disk has, and in the one that it fetches; zero: none
+
+	Away bool // see MarkAway
 }
 
 // Replicas returns the replicas of a volume, by disk.
@@ -194,7 +196,7 @@ func (s *State) Replicas(id scstore.VolumeID) []Replica {
 		list = append(list, Replica{
 			Disk: r.Disk, Site: s.siteOf(r.Disk), Complete: v.newest(r), Partial: r.Partial, AckedAt: r.AckedAt, Holds: slices.Clone(r.Holds),
 			Transient: s.IsTransient(r.Disk), Unreliable: s.unreliable(v, r.Disk), Synced: r.synced, Outdated: v.lacksAdopted(r),
-			WithinMs: r.withinMs, Kept: r.kept.Position, Next: r.next.Position,
+			WithinMs: r.withinMs, Kept: r.kept.Position, Next: r.next.Position, Away: s.IsAway(r.Disk),
 		})
 	}
 	return list
@@ -290,9 +292,7 @@ func (s *State) PlacementOf(id scstore.VolumeID) (p Placement, inSync []scstore.
 	if v == nil {
 		return Placement{}, nil
 	}
-	p = v.placement
-	p.Sites = slices.Clone(p.Sites)
-	return p, slices.Clone(v.inSync)
+	return v.placement.clone(), slices.Clone(v.inSync)
 }
 
 // Missing is a volume that a site should have, but does not.
@@ -325,12 +325,22 @@ func (s *State) MissingAt(site scstore.SiteID) []Missing {
 	return list
 }
 
-// siteHas reports whether a site has the replica of the head that the placement requires, on a disk that stays.
+// siteHas reports whether a site has the replicas of the head that the placement requires, on disks that stay.
 func (s *State) siteHas(v *volume, site scstore.SiteID) bool {
-	return slices.ContainsFunc(v.replicas, func(r replica) bool {
-		second := r.Disk != v.Holder || len(v.placement.Sites) > 1 || !v.placement.Copies() || s.CountDisks(site) == 1 // see SiteChoices
-		return s.siteOf(r.Disk) == site && !s.unreliable(v, r.Disk) && second && (r.holds(v.Head) || v.placement.Mode == ModeLazy && r.Partial == v.Head)
-	})
+	home, lazy := s.siteOf(v.Holder), v.placement.ModeAt(site) == ModeLazy
+	lacking := v.placement.CopiesAt(site, home)
+	if site == home {
+		lacking++
+	}
+	if lacking = min(lacking, max(s.CountDisks(site), 1)); lazy {
+		lacking = 1
+	}
+	for i := range v.replicas {
+		if r := &v.replicas[i]; s.siteOf(r.Disk) == site && !s.unreliable(v, r.Disk) && (r.holds(v.Head) || lazy && r.Partial == v.Head) {
+			lacking--
+		}
+	}
+	return lacking <= 0
 }
 
 // Candidate is a position from which a forced promote can continue.

@@ -292,6 +292,7 @@ func (o OpenFence) apply(s *State) subject.Result {
 	}
 	v.grant(o.Holder, v.Head)
 	v.replicaOf(o.Holder) // reserves a replica, so that commits cannot fail for lack of one
+	s.followOwner(v)
 	s.changed(v)
 	return subject.Result{Code: subject.CodeOK, ID: o.ID, Fence: v.Fence, Position: v.Head}
 }

@@ -232,6 +232,10 @@ func (o Import) apply(s *State) subject.Result {
 	if len(c.Bytes) > 0 && s.group.Level >= subject.LevelTies {
 		v.protection.wireTiming(&c)
 	}
+	if len(c.Bytes) > 0 && s.group.Level >= subject.LevelHosts {
+		v.wireHosts(&c)
+		v.wireMembers(&c)
+	}
 	if c.Failed || v.protection.validate() != nil || v.terms.validate(v.placement) != nil || len(c.Bytes) > 0 || v.Kind != KindVolume || v.Life != Live || v.revoked || !v.intent.IsZero() || v.waiting() ||
 		v.passage != (passage{Peer: s.group.ID, N: o.N}) || v.lastPassage != o.N || o.From == s.group.ID {
 		return subject.Result{Code: subject.CodeInvalid}

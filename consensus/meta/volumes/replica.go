@@ -382,11 +382,8 @@ func (s *State) checkRelease(v *volume, d scstore.DiskID, at scstore.Position) s
 	if remain == 0 {
 		return subject.CodeLastCopy
 	}
-	if v.placement.Mode == ModeLazy {
-		return subject.CodeOK
-	}
 	for _, site := range v.placement.Sites {
-		if !sites[site] {
+		if !sites[site] && v.placement.ModeAt(site) != ModeLazy {
 			return subject.CodeLastCopy
 		}
 	}

@@ -10,8 +10,8 @@ import (
 	"scstore/consensus/meta/internal/subject"
 )
 
-// SiteChoices says which disk keeps the one replica of a volume at a site: the first of the list whose
-// host may hold volumes, which only the namespace knows. The order is:
+// SiteChoices says which disks keep the replicas of a volume at a site: the first [State.CountKeepers] of the list whose
+// hosts may hold volumes, which only the namespace knows. The order is:
 //
 //  1. disks that can be relied on before the others: transient ones, those that are away, and owners that a promote
 //     has given up;
@@ -20,22 +20,21 @@ import (
 //  4. the one with most copies of the other volumes of its VM, so that one host has the whole VM;
 //  5. a hash of VM or volume and disk, which spreads them and moves few when a disk comes or goes.
 //
-// Volumes that are sealed together follow the choice of the first one.
+// The volumes of a VM follow the choice of the first one if they are sealed together, or if their placements count hosts.
 //
-// If a disk that can be relied on has a replica, the list has only such disks.
+// If enough disks that can be relied on have a replica, the list has only such disks.
 //
-// A placement that names only the owner's site would protect nothing if the owner counted. Then the owner comes
-// last, so that a cluster of one site has a second copy too.
+// If the placement asks for copies at the owner's site besides that of the owner, the owner comes last.
 func (s *State) SiteChoices(id scstore.VolumeID, site scstore.SiteID) []scstore.DiskID {
 	v := s.records[id]
 	if v == nil {
 		return nil
 	}
-	if all := s.together(id); len(all) > 0 && all[0] != v && all[0].Holder == v.Holder && slices.Equal(all[0].placement.Sites, v.placement.Sites) {
-		return s.SiteChoices(all[0].ID, site) // only a disk that has all of them can have a moment
+	if first := s.firstAlike(v); first != v {
+		return s.SiteChoices(first.ID, site) // only a disk that has all of them can have a moment, or start the VM at once
 	}
 	owned := s.siteOf(v.Holder) == site && !s.IsTransient(v.Holder) && !s.removed(v.Holder)
-	if owned && len(v.placement.Sites) > 1 {
+	if owned && len(v.placement.Sites) > 0 && v.placement.CopiesAt(site, site) == 0 {
 		return []scstore.DiskID{v.Holder}
 	}
 	var disks []scstore.DiskID
@@ -44,7 +43,7 @@ func (s *State) SiteChoices(id scstore.VolumeID, site scstore.SiteID) []scstore.
 			disks = append(disks, d)
 		}
 	}
-	if len(disks) == 0 || len(disks) == 1 && s.KeptTwice(id) {
+	if len(disks) < s.CountKeepers(id, site) {
 		disks = s.disksAt(site)
 	}
 	if owned {
@@ -64,10 +63,40 @@ func (s *State) SiteChoices(id scstore.VolumeID, site scstore.SiteID) []scstore.
 	return disks
 }
 
+// firstAlike returns the volume whose choices hold for another one, which may be that one itself.
+func (s *State) firstAlike(v *volume) *volume {
+	ids := s.SealedTogether(v.ID)
+	if v.placement.CountsHosts() {
+		ids = s.Together(v.ID)
+	}
+	if len(ids) == 0 {
+		return v
+	}
+	first, p := s.records[ids[0]], v.placement
+	if q := first.placement; first.Holder == v.Holder && slices.Equal(q.Sites, p.Sites) && q.Local == p.Local && slices.Equal(q.Extra, p.Extra) {
+		return first
+	}
+	return v
+}
+
+// CountKeepers returns how many of the [State.SiteChoices] keep a copy. It is at least 1.
+func (s *State) CountKeepers(id scstore.VolumeID, site scstore.SiteID) int {
+	v := s.records[id]
+	switch {
+	case v == nil:
+		return 1
+	case s.KeptTwice(id):
+		return 2
+	}
+	return max(v.placement.CopiesAt(site, s.siteOf(v.Holder)), 1)
+}
+
 // unreliable reports whether a disk may be gone soon, or has not been heard of for a while or since a volume was taken
-// from it.
+// from it. Where the volume has other copies at the same site, its former owner gets as much time to return as they would.
 func (s *State) unreliable(v *volume, d scstore.DiskID) bool {
-	return s.IsTransient(d) || d != v.Holder && (s.IsAway(d) || slices.ContainsFunc(v.forks, func(f Fork) bool { return f.Waiting && f.Owner == d }))
+	isFormerOwner := slices.ContainsFunc(v.forks, func(f Fork) bool { return f.Waiting && f.Owner == d })
+	hurries := isFormerOwner && (!v.placement.CountsHosts() || s.siteOf(d) != s.siteOf(v.Holder))
+	return s.IsTransient(d) || d != v.Holder && (s.IsAway(d) || hurries)
 }
 
 // CountDisks returns how many disks a site has that were not removed.
@@ -103,6 +132,9 @@ func (s *State) siteRank(v *volume, d scstore.DiskID) siteRank {
 		rank.complete, rank.partial = v.newest(r), r.Partial
 		if r.synced {
 			rank.synced = 1
+		}
+		if r.synced && v.placement.CountsHosts() { // Members report in turn, and their order must not change with that.
+			rank.complete, rank.partial = v.Head, scstore.Position{}
 		}
 	}
 	for _, id := range together {

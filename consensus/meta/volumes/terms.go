@@ -37,14 +37,14 @@ func (Place) Kind() subject.OpKind { return 146 }
 
 // IsZero reports whether p is the placement of a volume without copies.
 func (p Placement) IsZero() bool {
-	return len(p.Sites) == 0 && p.Mode == 0 && p.Failover == 0 && p.MaxLagMs == 0
+	return len(p.Sites) == 0 && p.Mode == 0 && p.Failover == 0 && p.MaxLagMs == 0 && !p.CountsHosts()
 }
 
-// Copies reports whether the sites of the placement get complete copies.
-func (p Placement) Copies() bool { return p.Mode == ModeAsync || p.Mode == ModeSync }
+// Copies reports whether the placement asks for complete copies.
+func (p Placement) Copies() bool { return p.Mode == ModeAsync || p.Waits() }
 
 // Protects reports whether the placement has a Timing.
-func (p Placement) Protects() bool { return p.Mode == ModeSync || p.Failover == FailoverAuto }
+func (p Placement) Protects() bool { return p.Waits() || p.Failover == FailoverAuto }
 
 func (t Terms) validate(p Placement) error {
 	if t.Copies > MaxCopies || t.StandIn != "" && !slices.Contains(p.Sites, t.StandIn) {
@@ -98,7 +98,8 @@ func (s *State) changeOwner(v *volume, former scstore.DiskID) {
 		return
 	}
 	v.endBounds()
-	if v.within || !v.placement.Copies() {
+	s.followOwner(v)
+	if v.within || !v.placement.Copies() || v.placement.Local > 0 {
 		return
 	}
 	from, standIn := s.siteOf(former), v.terms.StandIn
@@ -114,7 +115,7 @@ func (s *State) changeOwner(v *volume, former scstore.DiskID) {
 		slices.Sort(named)
 	}
 	v.placement.Sites = named
-	v.inSync = slices.DeleteFunc(v.inSync, func(site scstore.SiteID) bool { return !slices.Contains(named, site) })
+	v.leaveUnawaitedSites()
 }
 
 // endStandIn takes a site out of the placement, if it is there as the stand-in. It reports whether it was.

@@ -92,7 +92,8 @@ func (s *State) Together(id scstore.VolumeID) []scstore.VolumeID {
 	tied := s.ties[id]
 	if tied == nil || slices.ContainsFunc(tied, func(other scstore.VolumeID) bool {
 		v := s.records[other]
-		return v.inTrash() || s.machines.Uses(other) || v.placement.Mode != ModeAsync || v.placement.Failover != s.records[id].placement.Failover
+		fits := (v.placement.Mode == ModeAsync || v.placement.Local > 1) && v.placement.Failover == s.records[id].placement.Failover
+		return v.inTrash() || s.machines.Uses(other) || !fits
 	}) {
 		return s.machines.Together(id)
 	}

@@ -292,12 +292,12 @@ func (v *volume) checkPlacement() error {
 	if !p.IsZero() && p.validate() != nil {
 		return subject.Corruptf("placement %+v", p)
 	}
-	if len(v.inSync) > 0 && p.Mode != ModeSync || !subject.Rising(v.inSync, cmp.Compare[scstore.SiteID]) {
+	if !subject.Rising(v.inSync, cmp.Compare[scstore.SiteID]) {
 		return subject.Corruptf("in-sync set %v of mode %d", v.inSync, p.Mode)
 	}
 	for _, site := range v.inSync {
-		if !slices.Contains(p.Sites, site) {
-			return subject.Corruptf("site %q is in sync and not placed", site)
+		if p.ModeAt(site) != ModeSync {
+			return subject.Corruptf("site %q is in sync and not placed in mode sync", site)
 		}
 	}
 	return nil

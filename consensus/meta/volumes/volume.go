@@ -128,6 +128,8 @@ type volume struct {
 	promise               // not in wire: see Promises
 	past       past       // not in wire: see Pasts
 
+	displacedFrom scstore.DiskID // It is not in wire: see Hosts and State.DisplacedFrom.
+
 	passage     passage // between two groups; zero for none
 	lastPassage uint64  // number of the latest
 

@@ -264,8 +264,8 @@ func (v *View) data(s *meta.State, at meta.HostID, volumes []scstore.VolumeID) (
 // follows reports whether a host has a complete copy of a volume that its placement keeps up to date.
 func follows(s *meta.State, id scstore.VolumeID, disk meta.HostID) bool {
 	p, _ := s.PlacementOf(id)
-	return p.Mode != meta.ModeLazy && slices.ContainsFunc(s.Replicas(id), func(r meta.Replica) bool {
-		return r.Disk == disk && r.Complete != scstore.Position{} && slices.Contains(p.Sites, r.Site)
+	return slices.ContainsFunc(s.Replicas(id), func(r meta.Replica) bool {
+		return r.Disk == disk && r.Complete != scstore.Position{} && p.ModeAt(r.Site) > meta.ModeLazy
 	})
 }
 

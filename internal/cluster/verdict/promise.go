@@ -24,7 +24,7 @@ type Shortfall struct {
 func Shortfalls(s *Subject, w World) (list []Shortfall) {
 	first := s.Volumes[0].Placement
 	same := !s.any(func(v Volume) bool {
-		alike := v.Placement.Mode == first.Mode && slices.Equal(v.Placement.Sites, first.Sites)
+		alike := v.Placement.Mode == first.Mode && v.Placement.Local == first.Local && slices.Equal(v.Placement.Sites, first.Sites)
 		return v.Placement.Failover != first.Failover || !alike && first.Failover != meta.FailoverAuto
 	})
 	if same {
@@ -53,26 +53,109 @@ func shortfall(s *Subject, w World) []Shortfall {
 	if !v.Placement.Copies() || !w.Hosts[owner].Answers || !wantsCopy {
 		return nil // nothing is promised, or the loss has happened
 	}
-	if v.Placement.Failover != meta.FailoverAuto {
-		w.Voters = nil // a person who promotes it can also recover the cluster
-	}
-	suspects := append([]meta.DiskID{owner}, lenders(s)...)
-	for _, host := range suspects {
-		found, lost := Shortfall{Host: host}, []meta.DiskID{host}
-		if wide {
-			found, lost = Shortfall{Site: w.Hosts[host].Site}, w.At(w.Hosts[host].Site)
-		}
-		got := Judge(s, w, lost)
-		if found.Text = broken(s, got, host != owner); found.Text != "" {
-			found.Mends = (got.Hindrance == "" || got.Unasked) && got.Outcome != NoMajority && expected(v, w)
-			found.Passing = found.Mends && (!v.Placement.Protects() || got.Outcome == TakenOver)
+	for _, p := range promisesOf(v, wide, neighbours) {
+		if found, isBroken := p.check(s, w); isBroken {
 			return []Shortfall{found}
 		}
 	}
-	if has := max(len(slices.DeleteFunc(slices.Clone(v.Placement.Sites), func(site meta.SiteID) bool { return site == home }))+1, 2); has < int(v.Terms.Copies) {
-		return []Shortfall{{Text: fmt.Sprintf("it has %d of its %d copies, because no further site can hold one", has, v.Terms.Copies)}}
+	return missingCopies(s, w)
+}
+
+// promise is what a placement says about one kind of loss.
+type promise struct {
+	ofSite    bool // It is about the loss of a whole site, and otherwise about that of one host.
+	lossless  bool // No flushed write is lost.
+	automatic bool // Another host takes over by itself.
+}
+
+// promisesOf returns the promises of a volume's placement. wide says that it names other sites than the owner's, and neighbours that the
+// owner's site has other hosts.
+func promisesOf(v Volume, wide, neighbours bool) (list []promise) {
+	p, auto := v.Placement, v.Placement.Failover == meta.FailoverAuto
+	wide = wide && p.Mode != meta.ModeLazy
+	if !wide || p.Local > 1 && neighbours {
+		list = append(list, promise{lossless: p.Waits(), automatic: auto})
 	}
-	return nil
+	if sync := p.Mode == meta.ModeSync; wide {
+		list = append(list, promise{ofSite: true, lossless: sync, automatic: auto && (sync || p.Local < 2 || v.Protection.MaxLossMs > 0)})
+	}
+	return list
+}
+
+// check tries the loss of the owner, and that of each host from which it still fetches data.
+func (p promise) check(s *Subject, w World) (found Shortfall, isBroken bool) {
+	if !p.automatic {
+		w.Voters = nil // a person who promotes it can also recover the cluster
+	}
+	v, owner := s.Volumes[0], s.Owner()
+	for _, host := range append([]meta.DiskID{owner}, lenders(s)...) {
+		found, lost := Shortfall{Host: host}, []meta.DiskID{host}
+		if p.ofSite {
+			found, lost = Shortfall{Site: w.Hosts[host].Site}, w.At(w.Hosts[host].Site)
+		}
+		got := Judge(s, w, lost)
+		if found.Text = p.broken(s, got, host != owner); found.Text != "" {
+			found.Mends = (got.Hindrance == "" || got.Unasked) && got.Outcome != NoMajority && expected(v, w, v.Placement.Sites)
+			found.Passing = found.Mends && (!p.lossless && !p.automatic || got.Outcome == TakenOver)
+			return found, true
+		}
+	}
+	return found, false
+}
+
+// missingCopies compares the number of copies with the placement. A site needs no more of them than it has hosts.
+func missingCopies(s *Subject, w World) []Shortfall {
+	v, home, placed := s.Volumes[0], w.Hosts[s.Owner()].Site, 1
+	for _, site := range v.Placement.Sites {
+		hosts := otherHosts(v, w, site)
+		placed += v.Placement.CopiesAt(site, home)
+		if !v.Placement.CountsHosts() || v.Placement.ModeAt(site) == meta.ModeLazy {
+			continue
+		}
+		wanted := min(v.Placement.CopiesAt(site, home), len(hosts))
+		has := countIf(hosts, func(d meta.DiskID) bool { return w.Hosts[d].Answers && s.isCopiedAt(d) })
+		if has >= wanted {
+			continue
+		}
+		able := countIf(hosts, func(d meta.DiskID) bool { return w.Hosts[d].Answers && !w.Hosts[d].Full })
+		found := Shortfall{Mends: able >= wanted, Passing: able == len(hosts)}
+		if site == home {
+			has, wanted = has+1, wanted+1
+		}
+		found.Text = fmt.Sprintf("it has %d of its %d copies at site %s", has, wanted, site)
+		return []Shortfall{found}
+	}
+	if placed >= int(v.Terms.Copies) {
+		return nil
+	}
+	why := "no further host can hold one"
+	if !s.Streams {
+		why = "no further site can hold one"
+	}
+	return []Shortfall{{Text: fmt.Sprintf("it has %d of its %d copies, because %s", placed, v.Terms.Copies, why)}}
+}
+
+// isCopiedAt reports whether a host has all volumes, and is in sync for those that ask for that.
+func (s *Subject) isCopiedAt(d meta.DiskID) bool {
+	return !s.any(func(v Volume) bool {
+		return !slices.ContainsFunc(v.Replicas, func(r meta.Replica) bool {
+			return r.Disk == d && len(r.Holds) > 0 && (r.Synced || v.Placement.ModeAt(r.Site) != meta.ModeSync)
+		})
+	})
+}
+
+// otherHosts returns the hosts of a site that can hold a copy of a volume, without its owner.
+func otherHosts(v Volume, w World, site meta.SiteID) []meta.DiskID {
+	return slices.DeleteFunc(w.At(site), func(d meta.DiskID) bool { return d == v.Owner || w.Hosts[d].Witness })
+}
+
+func countIf[T any](list []T, is func(T) bool) (n int) {
+	for _, each := range list {
+		if is(each) {
+			n++
+		}
+	}
+	return n
 }
 
 // lenders returns the hosts from which the owner still fetches data.
@@ -84,18 +167,20 @@ func lenders(s *Subject) (list []meta.DiskID) {
 	return slices.Compact(list)
 }
 
-// expected reports whether each site of a volume's placement has a host that answers and can hold a copy.
-func expected(v Volume, w World) bool {
-	return !slices.ContainsFunc(v.Placement.Sites, func(site meta.SiteID) bool {
-		return !slices.ContainsFunc(w.At(site), func(d meta.DiskID) bool {
-			return w.Hosts[d].Answers && !w.Hosts[d].Witness && !w.Hosts[d].Full && (d != v.Owner || len(v.Placement.Sites) > 1)
-		})
+// expected reports whether copies can come at some sites of a volume's placement: each has a host for them that answers. The owner's site
+// does not count if it needs no copy, or has no host for local ones.
+func expected(v Volume, w World, sites []meta.SiteID) bool {
+	home := w.Hosts[v.Owner].Site
+	sites = slices.DeleteFunc(slices.Clone(sites), func(site meta.SiteID) bool {
+		return site == home && (v.Placement.CopiesAt(site, home) == 0 || len(otherHosts(v, w, site)) == 0)
+	})
+	return len(sites) > 0 && !slices.ContainsFunc(sites, func(site meta.SiteID) bool {
+		return !slices.ContainsFunc(otherHosts(v, w, site), func(d meta.DiskID) bool { return w.Hosts[d].Answers && !w.Hosts[d].Full })
 	})
 }
 
-// broken describes how a verdict falls short of the placement; empty if it does not.
-func broken(s *Subject, got Verdict, lender bool) string {
-	p := s.Volumes[0].Placement
+// broken describes how a verdict falls short of the promise; empty if it does not.
+func (p promise) broken(s *Subject, got Verdict, lender bool) string {
 	switch {
 	case lender && got.Outcome == Waits:
 		return "it would have to wait: " + got.Why
@@ -103,9 +188,9 @@ func broken(s *Subject, got Verdict, lender bool) string {
 		return ""
 	case got.Outcome == NoCopy:
 		return "it would be lost: " + got.Why
-	case p.Mode == meta.ModeSync && got.Loss > Unflushed && got.Outcome != NoMajority:
+	case p.lossless && got.Loss > Unflushed && got.Outcome != NoMajority:
 		return "flushed writes would be lost: no other host is in sync"
-	case p.Failover == meta.FailoverAuto && got.Outcome != TakenOver && !s.Maintenance:
+	case p.automatic && got.Outcome != TakenOver && !s.Maintenance:
 		return "no host would take it over: " + got.Why
 	case got.Hindrance != "":
 		return "it could not start again: " + got.Hindrance
@@ -131,14 +216,15 @@ func (s Shortfall) Describe(w World) string {
 // Unsecured reports whether a command that has changed a volume with mode sync still has to wait: for a member of the
 // in-sync set to get a snapshot, or, if the volume is fresh, for its first copy.
 func Unsecured(v Volume, w World, fresh bool) bool {
-	if v.Placement.Mode != meta.ModeSync {
+	if !v.Placement.Waits() {
 		return false
 	}
 	members := slices.DeleteFunc(slices.Clone(v.Replicas), func(r meta.Replica) bool {
 		return !r.Synced && (r.Site == w.Hosts[v.Owner].Site || !slices.Contains(v.InSync, r.Site))
 	})
 	if len(members) == 0 || fresh && v.Protection.AcceptedMs != v.Protection.LeaseMs {
-		return fresh && expected(v, w)
+		isAsync := func(site meta.SiteID) bool { return v.Placement.ModeAt(site) != meta.ModeSync }
+		return fresh && expected(v, w, slices.DeleteFunc(slices.Clone(v.Placement.Sites), isAsync))
 	}
 	if len(v.Snapshots) == 0 {
 		return false

@@ -149,14 +149,7 @@ func (s *Subject) Holders() (list []meta.DiskID) {
 
 func (s *Subject) any(is func(Volume) bool) bool { return slices.ContainsFunc(s.Volumes, is) }
 
-func (s *Subject) count(is func(Volume) bool) (n int) {
-	for _, v := range s.Volumes {
-		if is(v) {
-			n++
-		}
-	}
-	return n
-}
+func (s *Subject) count(is func(Volume) bool) int { return countIf(s.Volumes, is) }
 
 // Host is a host of the cluster.
 type Host struct {

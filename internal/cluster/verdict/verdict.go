@@ -120,10 +120,23 @@ func (t trial) whyWaits(v Volume) string {
 	silent := func(site meta.SiteID) bool {
 		return site != t.Hosts[v.Owner].Site && !slices.ContainsFunc(t.At(site), t.left)
 	}
-	if v.Protection.DegradeMs == 0 && (slices.ContainsFunc(v.InSync, silent) || slices.ContainsFunc(v.Replicas, func(r meta.Replica) bool { return r.Synced && !t.left(r.Disk) })) {
+	if v.Protection.DegradeMs == 0 && (slices.ContainsFunc(v.InSync, silent) || t.needsLostMember(v)) {
 		return "flushes wait for its copy, and the placement never goes on without it"
 	}
 	return ""
+}
+
+// needsLostMember reports whether a placement that never degrades waits for a member of the in-sync set that is gone.
+func (t trial) needsLostMember(v Volume) bool {
+	var staying []meta.SiteID
+	for _, r := range v.Replicas {
+		if r.Synced && t.left(r.Disk) {
+			staying = append(staying, r.Site)
+		}
+	}
+	return slices.ContainsFunc(v.Replicas, func(r meta.Replica) bool {
+		return r.Synced && !t.left(r.Disk) && !v.Placement.MayGoOnWithout(r.Site, t.Hosts[v.Owner].Site, staying)
+	})
 }
 
 // flushesAlone reports whether the flushes of a volume need no entry of the log: it has no lease, and each member of its in-sync set is a
@@ -144,7 +157,24 @@ type rescue struct {
 	at       []meta.DiskID // the hosts that lose no more than that
 }
 
-func (t trial) rescue(v Volume) rescue {
+// rescues returns what is left of each volume. If only some have a copy in sync, a VM that has a moment continues from that (core.Choose).
+func (t trial) rescues() (list []rescue) {
+	for _, v := range t.Volumes {
+		list = append(list, t.rescue(v, true))
+	}
+	if t.hasMoment() && slices.ContainsFunc(list, func(r rescue) bool { return r.loss > Unflushed }) {
+		for i, v := range t.Volumes {
+			list[i] = t.rescue(v, false)
+		}
+	}
+	return list
+}
+
+func (t trial) hasMoment() bool {
+	return slices.ContainsFunc(t.Moments, func(m meta.Common) bool { return t.left(m.Disk) })
+}
+
+func (t trial) rescue(v Volume, usesMembers bool) rescue {
 	if t.stays(v) { // an interrupted takeover has given it to its successor already
 		return rescue{loss: Unflushed, at: []meta.DiskID{v.Owner}}
 	}
@@ -159,7 +189,7 @@ func (t trial) rescue(v Volume) rescue {
 		}
 		return list
 	}
-	if at := where(func(r meta.Replica) bool { return r.Synced || t.siteInSync(v, r.Site) }); len(at) > 0 {
+	if at := where(func(r meta.Replica) bool { return r.Synced || t.siteInSync(v, r.Site) }); len(at) > 0 && usesMembers {
 		return rescue{loss: Unflushed, at: at}
 	}
 	all := where(func(meta.Replica) bool { return true })
@@ -187,10 +217,9 @@ func (t trial) siteInSync(v Volume, site meta.SiteID) bool {
 
 func (t trial) withoutOwner() Verdict {
 	v := Verdict{Loss: Unflushed}
-	var rescues []rescue
-	for _, volume := range t.Volumes {
-		r := t.rescue(volume)
-		rescues, v.Loss, v.WithinMs = append(rescues, r), max(v.Loss, r.loss), max(v.WithinMs, r.withinMs)
+	rescues := t.rescues()
+	for _, r := range rescues {
+		v.Loss, v.WithinMs = max(v.Loss, r.loss), max(v.WithinMs, r.withinMs)
 	}
 	if v.Loss == Everything {
 		v.Outcome, v.WithinMs, v.Why = NoCopy, 0, "no other host has a copy"
@@ -245,7 +274,7 @@ func (t trial) successor(rescues []rescue) Successor {
 // torn reports whether a guest would find its disks as they were at different times.
 func (t trial) torn(loss Loss) bool {
 	several := t.count(func(v Volume) bool { return v.Guest || v.Written && v.Placement.Mode != meta.ModeSync }) > 1
-	return several && loss > Unflushed && !slices.ContainsFunc(t.Moments, func(m meta.Common) bool { return t.left(m.Disk) })
+	return several && loss > Unflushed && !t.hasMoment()
 }
 
 // hindrance returns why the VM cannot start at a host; empty if it can, or if there is no VM.

@@ -14,6 +14,9 @@ const Max = 7
 // minVoters is the smallest number of voters that survives the loss of one.
 const minVoters = 3
 
+// roomVoters survive the loss of two hosts at one site, as three copies there do.
+const roomVoters = 5
+
 // candidate is a host as choose sees it.
 type candidate struct {
 	meta.Host
@@ -51,6 +54,9 @@ func choose(hosts []candidate, first meta.SiteID) []meta.HostID {
 		})
 	}
 	want := max(minVoters, min(len(sites), Max))
+	if hasRoomForFive(sites, len(hosts)) {
+		want = roomVoters
+	}
 	want -= 1 - want%2
 	var voters []meta.HostID
 	for round := 0; len(voters) < want; round++ {
@@ -62,6 +68,12 @@ func choose(hosts []candidate, first meta.SiteID) []meta.HostID {
 	}
 	slices.Sort(voters)
 	return voters
+}
+
+// hasRoomForFive reports whether one or two sites can have five voters, and leave the majority at the site where three voters have it. With
+// more sites, one voter at each survives the loss of any hosts of one site already.
+func hasRoomForFive(sites [][]candidate, hosts int) bool {
+	return hosts >= roomVoters && len(sites) <= 2 && len(sites[0]) != 2
 }
 
 // bySite groups hosts by site, and keeps their order.

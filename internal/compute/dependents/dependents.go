@@ -367,25 +367,33 @@ func (q *query) addSync(s *meta.State, r meta.Record) {
 	site := q.hosts[q.host].Site
 	p, inSync := s.PlacementOf(r.ID)
 	earlier := s.Level() < meta.LevelPromises
-	if r.Holder == q.host || r.InTrash || !p.Protects() || earlier && !slices.Contains(inSync, site) || q.hosts[r.Holder].Site == site && len(p.Sites) > 1 {
+	wanted := p.CopiesAt(site, q.hosts[r.Holder].Site)
+	if r.Holder == q.host || r.InTrash || !p.Protects() || earlier && !slices.Contains(inSync, site) || wanted == 0 {
 		return
 	}
 	serves := func(copy meta.Replica) bool {
 		if earlier { // the log does not say for which host of a site flushes wait
 			return copy.Disk == r.Holder || copy.Complete != scstore.Position{} || copy.Disk == q.host
 		}
-		return copy.Synced || p.Mode != meta.ModeSync && copy.WithinMs > 0
+		return copy.Synced || p.ModeAt(site) != meta.ModeSync && copy.WithinMs > 0
 	}
-	here, replaced := false, false
+	here := false
+	var others []meta.HostID
 	for _, copy := range s.Replicas(r.ID) {
 		here = here || copy.Disk == q.host && serves(copy)
-		replaced = replaced || copy.Site == site && !slices.Contains(q.gone, copy.Disk) && serves(copy)
+		if copy.Site == site && !slices.Contains(q.gone, copy.Disk) && serves(copy) {
+			others = append(others, copy.Disk)
+		}
+	}
+	isSpare := func(h meta.Host) bool {
+		return h.Site == site && !h.Witness && h.Disk != r.Holder && !slices.Contains(others, h.Disk)
 	}
 	switch {
-	case !here || replaced:
-	case q.other(func(h meta.Host) bool { return h.Site == site && !h.Witness && h.Disk != r.Holder }):
+	case !here || len(others) >= wanted:
+	case q.other(isSpare):
 		q.add(api.DependsSync, "", r.ID, s.Group())
-	case p.Mode == meta.ModeSync && s.ProtectionOf(r.ID).DegradeMs == 0:
+	case len(others) > 0: // The site has no host for all its copies, and flushes go on with those that stay.
+	case p.ModeAt(site) == meta.ModeSync && s.ProtectionOf(r.ID).DegradeMs == 0:
 		d := q.add(api.DependsSync, "", r.ID, s.Group())
 		d.Stuck, d.Why, d.Hint = true, "its site has no other host", "change the volume's placement with scstore placement set"
 	}

@@ -163,6 +163,9 @@ func (s *Service) conclude(ctx context.Context, subjects []*subject, warnings []
 			sub.verdict.Failure = err.Error()
 		}
 		out.Passed, out.Verdicts = out.Passed && sub.verdict.Passed, append(out.Verdicts, sub.verdict)
+		if vm, err := s.o.Host.VM(ctx, sub.Name); err == nil && vm.IfLost != nil && sub.verdict.From == "" {
+			out.IfLost = append(out.IfLost, *vm.IfLost)
+		}
 		if err := s.record(retry.Anew(ctx), sub); err != nil {
 			out.Warnings = append(out.Warnings, fmt.Sprintf("the verdict on %s is not recorded: %v", sub.Name, err))
 		}

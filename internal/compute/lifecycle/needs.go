@@ -30,7 +30,7 @@ func (d *draft) inheritPlacement(ctx context.Context) error {
 		p, _ = s.PlacementOf(d.vm.Disks[0].Volume)
 		d.unplaced = slices.DeleteFunc(d.vm.Volumes(), func(id scstore.VolumeID) bool {
 			own, _ := s.PlacementOf(id)
-			return own.Mode == meta.ModeSync
+			return own.Waits()
 		})
 	}); err != nil {
 		return err

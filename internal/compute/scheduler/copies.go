@@ -58,7 +58,7 @@ func (l *leaver) protect(ctx context.Context, sites map[string]meta.SiteID) {
 		stable[h.Site] = stable[h.Site] || placement.Usable(h) && !h.Transient()
 	}
 	placed := func(e exposure, site meta.SiteID) bool {
-		return e.placement.Mode != meta.ModeLazy && slices.Contains(e.placement.Sites, site)
+		return e.placement.ModeAt(site) > meta.ModeLazy
 	}
 	list := slices.DeleteFunc(slices.Collect(maps.Values(l.exposures((*meta.Host).Transient))), func(e exposure) bool {
 		return slices.ContainsFunc(e.placement.Sites, func(site meta.SiteID) bool { return stable[site] && placed(e, site) })
@@ -104,9 +104,10 @@ func (l *leaver) placeAlso(ctx context.Context, name string, site meta.SiteID) e
 	if p.FormerSite != "" {
 		p.Sites = append(p.Sites, p.FormerSite)
 	}
-	if p.Sites = append(p.Sites, string(site)); p.Mode != "sync" {
+	if onlyLocal := len(p.Sites) == 0; p.Mode != "sync" || onlyLocal {
 		p.Mode = "async"
 	}
+	p.Sites = append(p.Sites, string(site))
 	_, err = l.Service.SetPlacement(ctx, name, p)
 	return err
 }

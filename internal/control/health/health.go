@@ -29,6 +29,7 @@ type Volumes interface {
 	Problems() []problem.Problem
 	Doubts() []Doubt
 	Lacking() []api.Lacking
+	Rebuilds() *api.Rebuilds
 }
 
 // Volume is the record of a volume or an image.
@@ -91,6 +92,7 @@ func (h *Health) Status(ctx context.Context) (api.Status, error) {
 	}
 	problems := h.o.Problems.Current()
 	st.Store, st.Cluster, st.Lacking, st.Conns = h.o.Store.Status(), h.summary(problems), h.o.Volumes.Lacking(), h.o.Conns()
+	st.Rebuilds = h.o.Volumes.Rebuilds()
 	st.Alerts = problem.Findings(problems[:min(len(problems), api.MaxAlerts)])
 	st.Hints = firstHints(st.Alerts)
 	return st, nil

@@ -79,8 +79,9 @@ var leastRoles = map[string]string{
 		"CreateSnapshots Flatten SetLimit SetDefault SetPolicy SetDNS SetRule BeginImport ChangeVM Screen SnapshotVM " +
 		"RollbackVM Console CreateSnapshot CreateVM CreateVolume DetachPort MigrateVM PlaceVM Move Promote Remove " +
 		"RemoveVM Rename PreviewRename Resize Rollback SetPlacement UnsetPlacement StartVM StopVM PauseVM PreviewPlacement",
-	"cluster reader":   "HostChart LocalUsers VolumeWriters Dependents Measure FitVM Offers Status Traffic",
-	"cluster operator": "Maintain ApplySchedule DrainHost AttachAddress SetRouting SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Scrub Unexpose",
+	"cluster reader": "HostChart LocalUsers VolumeWriters Dependents Measure FitVM Offers Status Traffic",
+	"cluster operator": "FailBack FailOver " +
+		"Maintain ApplySchedule DrainHost AttachAddress SetRouting SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Scrub Unexpose",
 	"cluster admin": "LibvirtHook SetLibvirt Acquire AddDemand AddAddress RemoveAddress AddUser AttachPort Certify Claim Disconnect CreateProject Mount NewToken NewUserToken Publish RemoveHost RemoveProject RemoveSite RemoveToken " +
 		"AddBackupTarget SetBackupTarget TestBackupTarget RemoveBackupTarget RemoveBackups RemoveUser SetPassword SetProject SetRole Tokens Unmount",
 }

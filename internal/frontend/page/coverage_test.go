@@ -42,6 +42,7 @@ var withoutAction = map[string]string{
 	"PUT /v1/images/{name}/data":             "it takes the frames of the command; the page uploads the file itself",
 	"POST /v1/users/{name}/certificate":      "the private key has to be created on the NBD client",
 	"POST /v1/evacuate":                      "the page drains a host, or migrates the VMs that are selected",
+	"POST /v1/failback":                      "rare and never urgent; the page migrates the VMs that are selected",
 	"POST /v1/gc":                            "hosts reuse freed space by themselves, and it ends restore points without a dry run",
 	"POST /v1/scrub":                         "hosts scrub on a schedule, and the overview shows what they find",
 	"POST /v1/backup/remove":                 "policies expire backups; deleting the last resort by hand is left to the command",
@@ -61,10 +62,10 @@ func requestedRoutes(t *testing.T) map[string]bool {
 	for _, endpoint := range api.Endpoints() {
 		routes.Handle(endpoint.Route, http.NotFoundHandler())
 	}
-	requests := regexp.MustCompile(`(?:[^.\w](get|job|upload)\(|call\('(\w+)', )(?:path)?['` + "`" + `]((?:[\w/-]|\$\{[^{}]*\})+)['?` + "`]")
+	requests := regexp.MustCompile(`(?:[^.\w](get|job|beginJob|upload)\(|call\('(\w+)', )(?:path)?['` + "`" + `]((?:[\w/-]|\$\{[^{}]*\})+)['?` + "`]")
 	modules(t, func(name, text string) {
 		for _, m := range requests.FindAllStringSubmatch(text, -1) {
-			method := map[string]string{"get": "GET", "job": "POST", "upload": "PUT", "": m[2]}[m[1]]
+			method := map[string]string{"get": "GET", "job": "POST", "beginJob": "POST", "upload": "PUT", "": m[2]}[m[1]]
 			to := "/v1/" + regexp.MustCompile(`\$\{.*?\}`).ReplaceAllString(m[3], "x")
 			_, route := routes.Handler(httptest.NewRequest(method, to, nil))
 			if asked[route] = true; route == "" {

@@ -71,13 +71,14 @@ func (s Survey) UntoldIn(later Survey) []Weakening {
 func isWeaker(is, was Volume) bool {
 	now, before := is.Placement, was.Placement
 	return patience(now) < patience(before) || promisedCopies(now) < promisedCopies(before) ||
+		max(now.LocalCopies, 1) < before.LocalCopies || before.Mode == "sync" && len(before.Sites) > 0 && now.Mode != "sync" ||
 		before.Failover == "auto" && now.Failover != "auto"
 }
 
 // patience returns for how many milliseconds a flush waits for a copy that is down.
 func patience(p api.Placement) int64 {
 	switch {
-	case p.Mode != "sync":
+	case p.Mode != "sync" && p.LocalCopies < 2:
 		return -1
 	case p.DegradeAfterMs == api.Never:
 		return math.MaxInt64
@@ -90,7 +91,7 @@ func promisedCopies(p api.Placement) int {
 	if p.Mode == "lazy" {
 		return 0
 	}
-	return max(p.CopyCount-1, len(p.Sites))
+	return max(p.CopyCount-max(p.LocalCopies, 1), len(p.Sites))
 }
 
 // expiryMargin keeps the checks away from what is just expiring, because the surveys take time.

@@ -202,8 +202,8 @@ func (s *surveyor) addVolume(ctx context.Context, name string) error {
 }
 
 func describe(p api.Placement) string {
-	const format = "%s at %q with %d copies, failover %q, degrading after %d ms"
-	return fmt.Sprintf(format, p.Mode, p.Sites, p.CopyCount, p.Failover, p.DegradeAfterMs)
+	const format = "%s at %q with %d copies and %d local ones, failover %q, degrading after %d ms"
+	return fmt.Sprintf(format, p.Mode, p.Sites, p.CopyCount, p.LocalCopies, p.Failover, p.DegradeAfterMs)
 }
 
 func (s *surveyor) addTrash(ctx context.Context) error {

@@ -83,8 +83,15 @@ func (f *Folders) setDefault(ctx context.Context, req api.SetDefault) (out api.D
 		if err := f.Placer.CheckSites(scstore.VolumeID{}, 0, req.Folder, wanted.Sites); err != nil {
 			return out, err
 		}
+		if !req.DryRun {
+			if err := f.planner.prepareHosts(ctx, wanted); err != nil {
+				return out, err
+			}
+			pl = f.planner.begin()
+		}
 		pl.defaults, value = pl.defaults.With(folder, wanted), wanted.encode()
 		out.Placement, out.Warnings = new(wanted.Describe()), pl.warnings(wanted, pl.sites)
+		out.Warnings = append(out.Warnings, pl.warnOfSmallSites(wanted, pl.here)...)
 	}
 	if !req.DryRun {
 		if err := f.raise(ctx); err != nil {

@@ -104,7 +104,7 @@ func (p *Planner) Pin(ctx context.Context, ids []scstore.VolumeID, g meta.GroupI
 		if m.placed.terms == members[i].placed.terms {
 			continue
 		}
-		if _, err := p.Log.Propose(retry.Ensure(ctx), g, m.placed.op(m.id)); err != nil {
+		if _, err := p.Log.Propose(retry.Ensure(ctx), g, m.placed.op(m.id).Entry()); err != nil {
 			return err
 		}
 	}
@@ -161,9 +161,10 @@ func (p Policy) LostIn(other Policy, home meta.SiteID) (lost []string) {
 			lost = append(lost, what)
 		}
 	}
-	sync, auto := p.Mode == meta.ModeSync, p.Failover == meta.FailoverAuto
+	sync, auto := p.Waits(), p.Failover == meta.FailoverAuto
 	note(other.distantCopies(home) < p.distantCopies(home) || p.replicates() && !other.replicates(), "fewer copies")
-	note(sync && other.Mode != meta.ModeSync, "no sync mode")
+	note(max(other.Local, 1) < p.Local, "fewer local copies")
+	note(sync && !other.Waits() || p.Mode == meta.ModeSync && p.distantCopies(home) > 0 && other.Mode != meta.ModeSync, "no sync mode")
 	note(sync && p.DegradeMs == 0 && other.DegradeMs != 0, "a degrade timeout")
 	note(other.DegradeMs != 0 && other.DegradeMs < p.DegradeMs, "a shorter degrade timeout")
 	note(auto && other.Failover != meta.FailoverAuto, "no automatic failover")
@@ -175,24 +176,24 @@ func (p Policy) LostIn(other Policy, home meta.SiteID) (lost []string) {
 // strength orders policies by how little the loss of the owner costs: by what a flush waits for, and then by the number of copies.
 func (p Policy) strength() int {
 	rank := 0
-	for _, holds := range []bool{p.replicates(), p.Mode == meta.ModeSync, p.Mode == meta.ModeSync && p.DegradeMs == 0} {
+	for _, holds := range []bool{p.replicates(), p.Waits(), p.Waits() && p.DegradeMs == 0} {
 		if holds {
 			rank++
 		}
 	}
-	return rank*(meta.MaxCopies+1) + p.distantCopies("")
+	return rank*(2*meta.MaxCopies+1) + p.distantCopies("") + int(max(p.Local, 1)-1)
 }
 
 // replicates reports whether a host besides the owner gets all data.
-func (p Policy) replicates() bool { return p.Mode == meta.ModeAsync || p.Mode == meta.ModeSync }
+func (p Policy) replicates() bool { return p.placement(nil).Copies() }
 
 // distantCopies returns the number of copies with all data that are not at the owner's site.
 func (p Policy) distantCopies(home meta.SiteID) int {
 	switch {
-	case !p.replicates():
+	case !p.replicates() || p.Mode == meta.ModeLazy:
 		return 0
 	case p.Copies > 0:
-		return int(p.Copies) - 1
+		return int(p.Copies - max(p.Local, 1))
 	}
 	return len(without(p.Sites, home))
 }

@@ -7,6 +7,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/control/family"
 )
 
 // PlaceNew gives a volume that nobody has flushed yet the default of the folder in which it has or will get a path. With mode sync, its
@@ -26,8 +27,8 @@ func (s *Securer) awaitInFlushes(id scstore.VolumeID, g meta.GroupID) error {
 	return s.AwaitFirstCopies(id, s.dueSites(id, g))
 }
 
-// dueSites returns the sites whose copies of a volume are worth waiting for. A site that is down has had its time if it has been silent
-// for as long as the placement lets a copy lag. Otherwise each new file would wait for it again.
+// dueSites returns the site of each copy of a volume that is worth waiting for, in ascending order. A host that is down has had its time if
+// it has been silent for as long as the placement lets a copy lag. Otherwise each new file would wait for it again.
 func (s *Securer) dueSites(id scstore.VolumeID, g meta.GroupID) (sites []meta.SiteID) {
 	var now placed
 	var tenure meta.Tenure
@@ -44,19 +45,35 @@ func (s *Securer) dueSites(id scstore.VolumeID, g meta.GroupID) (sites []meta.Si
 			home = h.Site
 		}
 	}
+	due, insists := map[meta.SiteID]int{}, map[meta.SiteID]bool{}
 	for _, h := range hosts {
-		if !storesCopies(h) || h.Disk == tenure.Holder || !slices.Contains(now.Sites, h.Site) || h.Site == home && len(now.Sites) > 1 {
+		mode := now.ModeAt(h.Site)
+		if !storesCopies(h) || h.Disk == tenure.Holder || mode == 0 || mode == meta.ModeLazy {
 			continue
 		}
 		mayReturn := !h.Answers() && s.planner.silences.since(h.Disk) < time.Duration(now.timing.DegradeMs)*time.Millisecond
-		if now.neverDegrades() || mayReturn || h.Answers() && !s.Placer.IsFull(h.Disk) {
-			sites = append(sites, h.Site)
+		isChosen := !h.Transient() || h.Site != home
+		if isChosen && (mayReturn && mode == meta.ModeSync || h.Answers() && !s.Placer.IsFull(h.Disk)) {
+			due[h.Site]++
 		}
+		insists[h.Site] = now.neverDegrades() && mode == meta.ModeSync
 	}
-	return slices.Compact(slices.Sorted(slices.Values(sites)))
+	for _, site := range now.Sites {
+		if insists[site] {
+			due[site] = max(due[site], 1)
+		}
+		sites = append(sites, slices.Repeat([]meta.SiteID{site}, min(due[site], now.CopiesAt(site, home)))...)
+	}
+	return sites
 }
 
-func (p placed) neverDegrades() bool { return p.Mode == meta.ModeSync && p.timing.DegradeMs == 0 }
+// dueIn is dueSites for the copies of one mode.
+func (s *Securer) dueIn(file family.Key, mode meta.Mode) []meta.SiteID {
+	now := s.placedAt(file)
+	return slices.DeleteFunc(s.dueSites(file.ID, file.Group), func(site meta.SiteID) bool { return now.ModeAt(site) != mode })
+}
+
+func (p placed) neverDegrades() bool { return p.Waits() && p.timing.DegradeMs == 0 }
 
 // WarnOfMissingCopy says so if a new volume has mode sync, and no host could take its copy.
 func (s *Securer) WarnOfMissingCopy(id scstore.VolumeID, g meta.GroupID, name string) (warnings []string) {
@@ -64,9 +81,9 @@ func (s *Securer) WarnOfMissingCopy(id scstore.VolumeID, g meta.GroupID, name st
 	copied := false
 	s.view(g, func(st *meta.State) { now, copied = placedIn(st, id), hasSyncedCopy(st, id) })
 	switch {
-	case now.Mode != meta.ModeSync || copied:
+	case !now.Waits() || copied:
 		return nil
-	case len(s.dueSites(id, g)) == 0:
+	case len(s.dueIn(family.Key{ID: id, Group: g}, meta.ModeSync)) == 0:
 		return []string{"no other host has a copy of " + name + " now, so flushes do not wait for one yet"}
 	case now.neverDegrades():
 		return []string{"no other host has a copy of " + name + " now, so flushes block until one has"}

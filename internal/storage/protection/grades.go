@@ -18,7 +18,7 @@ func (o *Outlook) ifLost(s *subject) *api.IfLost {
 	owner := s.Owner()
 	home := o.hosts[owner].Site
 	judge := func(s *subject) (host, site api.Verdict) {
-		return o.judge(s, o.place(owner), []meta.HostID{owner}), o.judge(s, string(home), o.world(s.group).At(home))
+		return o.judge(s, o.Place(owner), []meta.HostID{owner}), o.judge(s, string(home), o.world(s.group).At(home))
 	}
 	out := &api.IfLost{}
 	out.Host, out.Site = judge(s)

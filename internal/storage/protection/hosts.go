@@ -15,7 +15,7 @@ import (
 )
 
 const (
-	// defaultAwayAfter is longer than a restart of the service, which should not cause a new copy.
+	// defaultAwayAfter is longer than a restart of the service, which should not make a host unfit for new copies.
 	defaultAwayAfter = 30 * time.Second
 	// siteGoneAfter is how many times Options.AwayAfter a site may be silent before another one gets the copies that a
 	// number of copies has put there. That sends whole volumes over the WAN, so it takes longer.
@@ -79,10 +79,10 @@ func (w *hostWatcher) check(ctx context.Context) (err error) {
 	}
 	for _, g := range cluster.VolumeGroupIDs() {
 		if leader, _ := w.Log.Leader(g); leader == w.Here {
-			err = errors.Join(err, w.lead(ctx, g, status.Hosts))
+			err = errors.Join(err, w.lead(ctx, g, status.Hosts, pl))
 		}
 	}
-	outlook.refresh(ctx)
+	outlook.Refresh(ctx)
 	return err
 }
 
@@ -93,17 +93,17 @@ func summarize(pl *planning, outlook *Outlook) string {
 	for i := range sites {
 		sites[i].room, sites[i].rtt = 0, 0
 	}
-	return fmt.Sprint(sites, pl.joining, pl.hasMajority, outlook.hosts, outlook.voters)
+	return fmt.Sprint(sites, pl.joining, pl.hasMajority, pl.countsHosts, outlook.hosts, outlook.voters)
 }
 
 // lead does what the leader of a group does for all: it says which hosts are away, and raises the level.
-func (w *hostWatcher) lead(ctx context.Context, g meta.GroupID, hosts []cluster.HostStatus) (err error) {
+func (w *hostWatcher) lead(ctx context.Context, g meta.GroupID, hosts []cluster.HostStatus, pl *planning) (err error) {
 	ctx, cancel := context.WithTimeout(retry.Begin(ctx, 0, nil), w.AwayAfter)
 	defer cancel()
 	var marks []meta.MarkAway
 	var needed meta.Level
 	w.view(g, func(s *meta.State) {
-		if needed = neededLevel(s); s.Level() >= meta.LevelPromises {
+		if needed = pl.neededLevel(s); s.Level() >= meta.LevelPromises {
 			marks = w.awayMarks(s, hosts)
 		}
 	})
@@ -120,13 +120,16 @@ func (w *hostWatcher) lead(ctx context.Context, g meta.GroupID, hosts []cluster.
 }
 
 // neededLevel returns the next level that the placements of a group would gain from, or 0.
-func neededLevel(s *meta.State) meta.Level {
+func (pl *planning) neededLevel(s *meta.State) meta.Level {
 	isSync := func(id scstore.VolumeID) bool { return placedIn(s, id).Mode == meta.ModeSync }
+	lacksCopies := func(id scstore.VolumeID) bool { return pl.needsHosts(s.TermsOf(id).Copies) }
 	switch {
 	case s.Level() < meta.LevelPromises && anyNeedsPromises(s):
 		return meta.LevelPromises
 	case s.Level() >= meta.LevelPromises && s.Level() < meta.LevelStreams && slices.ContainsFunc(s.Promised(), isSync):
 		return meta.LevelStreams
+	case s.Level() < meta.LevelHosts && slices.ContainsFunc(s.Promised(), lacksCopies):
+		return meta.LevelHosts
 	}
 	return 0
 }

@@ -1,6 +1,7 @@
 package protection
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -30,7 +31,7 @@ func (s *Securer) Concerns(n Naming) bool {
 	defaults := s.defaults.Tree()
 	to, policy, _ := defaultFor(defaults, n.To)
 	from, _, has := defaultFor(defaults, n.From)
-	return policy.Mode == meta.ModeSync && (n.From == "" || !has || from != to)
+	return policy.Waits() && (n.From == "" || !has || from != to)
 }
 
 func (st *state) placedAt(key family.Key) (p placed) {
@@ -58,7 +59,7 @@ func (s *Securer) Name(ctx context.Context, file family.Key, n Naming, commit fu
 		return err
 	}
 	for _, op := range undo {
-		if _, failed := s.Log.Propose(retry.Anew(ctx), file.Group, op); failed != nil {
+		if _, failed := s.Log.Propose(retry.Anew(ctx), file.Group, op.Entry()); failed != nil {
 			s.Logger.Warn("a file keeps the placement of a name that it has not got", "volume", op.ID, "name", n.To, "err", failed)
 		}
 	}
@@ -67,8 +68,13 @@ func (s *Securer) Name(ctx context.Context, file family.Key, n Naming, commit fu
 
 // awaitAsPlaced is awaitContent, but only a placement that never degrades insists on the copy.
 func (s *Securer) awaitAsPlaced(ctx context.Context, file family.Key, n Naming, commit func(context.Context) error) error {
-	strict := s.placedAt(file).neverDegrades()
-	switch err := s.awaitContent(ctx, file, commit); {
+	err := s.awaitContent(ctx, file, commit)
+	strict := false
+	s.view(file.Group, func(st *meta.State) {
+		now := placedIn(st, file.ID)
+		strict = now.neverDegrades() && (now.Mode == meta.ModeSync || !hasSyncedCopy(st, file.ID))
+	})
+	switch {
 	case err == nil:
 	case strict || !errors.Is(err, scstore.ErrUnreachable):
 		return fmt.Errorf("%q stays as it is, because the file for that name has no copy yet: %w", n.To, err)
@@ -132,7 +138,8 @@ func (s *Securer) successorOf(pl *planning, f *placedFamily, n Naming) (next pla
 	return next, true
 }
 
-// awaitContent returns when another host has all that was written to a file, or when none is due to. Errors: ErrUnreachable.
+// awaitContent returns when another host has all that was written to a file, or when none is due to. Local copies do not stand in for a
+// distant one here, because the loss of the site would then cost the whole file instead of its last writes. Errors: ErrUnreachable.
 func (s *Securer) awaitContent(ctx context.Context, file family.Key, commit func(context.Context) error) error {
 	if len(s.dueSites(file.ID, file.Group)) == 0 {
 		return nil
@@ -147,7 +154,7 @@ func (s *Securer) awaitContent(ctx context.Context, file family.Key, commit func
 		tenure, _ = st.Holder(file.ID)
 		synced = hasSyncedCopy(st, file.ID)
 	})
-	if synced && tenure.Holder == s.Here {
+	if synced && tenure.Holder == s.Here && len(s.dueIn(file, meta.ModeAsync)) == 0 {
 		return nil
 	}
 	if err := commit(ctx); err != nil {
@@ -156,7 +163,8 @@ func (s *Securer) awaitContent(ctx context.Context, file family.Key, commit func
 	s.view(file.Group, func(st *meta.State) { wanted, _ = st.Get(file.ID) })
 	waiting, end := retry.Wait(ctx, retry.For{What: "the first copy of a file", Err: scstore.ErrUnreachable})
 	defer end()
-	for !s.isCopied(file, wanted) && len(s.dueSites(file.ID, file.Group)) > 0 {
+	lacks := func(mode meta.Mode) bool { return !s.isCopied(file, wanted, mode) && len(s.dueIn(file, mode)) > 0 }
+	for lacks(meta.ModeSync) || lacks(meta.ModeAsync) {
 		select {
 		case <-waiting.Done():
 			return context.Cause(waiting)
@@ -166,13 +174,13 @@ func (s *Securer) awaitContent(ctx context.Context, file family.Key, commit func
 	return nil
 }
 
-// isCopied reports whether another host than the owner has the head of a record, and is in sync if the placement asks for that.
-func (s *Securer) isCopied(file family.Key, wanted meta.Record) (yes bool) {
+// isCopied reports whether a copy with some mode has the head of a record, and is in sync if that mode asks for it.
+func (s *Securer) isCopied(file family.Key, wanted meta.Record, mode meta.Mode) (yes bool) {
 	s.view(file.Group, func(st *meta.State) {
-		mode := placedIn(st, file.ID).Mode
+		now := placedIn(st, file.ID)
 		yes = slices.ContainsFunc(st.Replicas(file.ID), func(r meta.Replica) bool {
 			has := slices.ContainsFunc(r.Holds, func(at scstore.Position) bool { return at.Compare(wanted.Head) >= 0 })
-			return r.Disk != wanted.Holder && has && (r.Synced || mode != meta.ModeSync)
+			return r.Disk != wanted.Holder && has && cmp.Or(now.ModeAt(r.Site), now.Mode) == mode && (r.Synced || mode != meta.ModeSync)
 		})
 	})
 	return yes

@@ -11,6 +11,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
+	"scstore/internal/control"
 )
 
 // decision is the placement that a policy gives a volume.
@@ -30,7 +31,7 @@ func (p *Planner) checkPlace(r meta.Record, g meta.GroupID, name string, policy 
 	case r.Kind != meta.KindVolume && policy.Protects():
 		err := fmt.Errorf("it is read-only, so sync mode and automatic failover do not apply: %w", scstore.ErrInvalid)
 		return scstore.Hint(err, "use scstore placement set NAME --replicas SITE,... --mode async --failover manual")
-	case r.Kind != meta.KindVolume && policy.Copies > 0:
+	case r.Kind != meta.KindVolume && (policy.Copies > 0 || policy.Local > 0):
 		err := fmt.Errorf("an image has no owner from which to count copies: %w", scstore.ErrInvalid)
 		return scstore.Hint(err, "list the sites instead: scstore placement set IMAGE --replicas SITE,...")
 	}
@@ -79,7 +80,8 @@ func (p *Planner) decide(ctx context.Context, r meta.Record, g meta.GroupID, nam
 	if policy.replicates() && slices.Equal(policy.Sites, []meta.SiteID{c.home}) && slices.ContainsFunc(c.sites, onlyOwner) {
 		d.warnings = append(d.warnings, fmt.Sprintf("it gets no copy now, because its owner is the only host of site %s", c.home))
 	}
-	if former := f.now[0].terms.StandIn; former != "" && policy.Copies == 0 && !slices.Contains(d.next.Sites, former) {
+	d.warnings = append(d.warnings, pl.warnOfSmallSites(policy, c.home)...)
+	if former := f.now[0].terms.StandIn; former != "" && former != c.home && policy.Copies == 0 && !slices.Contains(d.next.Sites, former) {
 		d.warnings = append(d.warnings, fmt.Sprintf("site %s has kept a copy since the volume left it, and does not any more", former))
 	}
 	return d
@@ -90,6 +92,9 @@ func (p *Planner) decide(ctx context.Context, r meta.Record, g meta.GroupID, nam
 func (p *Planner) Place(ctx context.Context, r meta.Record, g meta.GroupID, name string, policy Policy) (warnings []string, err error) {
 	ctx = retry.Ensure(ctx)
 	if err := p.checkPlace(r, g, name, policy); err != nil {
+		return nil, err
+	}
+	if err := p.prepareHosts(ctx, policy); err != nil {
 		return nil, err
 	}
 	withTerms, err := p.prepare(ctx, r, g, policy)
@@ -132,9 +137,36 @@ func (st *state) prepareRegrouping(ctx context.Context, policy Policy) {
 	}
 }
 
+// prepareHosts lets the cluster have several copies at one site, if a policy needs that. A number of copies was valid in earlier releases
+// too, so it makes do with one at each site until all hosts know better. Errors: those of Raise.
+func (p *Planner) prepareHosts(ctx context.Context, policy Policy) error {
+	if policy.Local > 0 {
+		if err := control.RaiseAll(ctx, p.Log, meta.LevelHosts); err != nil {
+			return fmt.Errorf("local copies need release 0.6 at all hosts: %w", err)
+		}
+	}
+	if p.begin().needsHosts(policy.Copies) {
+		p.raiseIfAllAnswer(ctx, meta.GroupNamespace, meta.LevelHosts)
+	}
+	return nil
+}
+
+// needsHosts reports whether a number of copies is more than the sites give, and their other hosts could add some.
+func (pl *planning) needsHosts(copies uint8) bool {
+	bySites := max(len(pl.sites), 2)
+	return int(copies) > bySites && countHosts(pl.sites) > bySites
+}
+
+func countHosts(sites []site) (n int) {
+	for _, s := range sites {
+		n += s.hosts
+	}
+	return n
+}
+
 // prepareStreams lets the first flushes under a sync policy go without the log. Otherwise the group's leader sees to that a little later.
 func (st *state) prepareStreams(ctx context.Context, g meta.GroupID, policy Policy) {
-	if policy.Mode == meta.ModeSync {
+	if policy.Waits() {
 		st.raiseIfAllAnswer(ctx, g, meta.LevelStreams)
 	}
 }
@@ -209,6 +241,8 @@ func (p *Planner) Yield(ctx context.Context, id scstore.VolumeID, g meta.GroupID
 // prepare raises a group to the level that a policy needs, and reports whether it knows terms.
 func (p *Planner) prepare(ctx context.Context, r meta.Record, g meta.GroupID, policy Policy) (withTerms bool, err error) {
 	switch {
+	case policy.Local > 0:
+		return true, nil
 	case r.Kind != meta.KindVolume || policy.Mode == meta.ModeLazy:
 		return false, nil
 	case policy.Copies > 0:
@@ -236,6 +270,8 @@ func needsPromises(s *meta.State, id scstore.VolumeID, p meta.Placement) bool {
 // opAt returns the operation for a group that knows terms, or for one that may not.
 func (p placed) opAt(id scstore.VolumeID, withTerms bool) meta.Op {
 	switch op := p.op(id); {
+	case p.CountsHosts():
+		return meta.PlaceOnHosts{Place: op}
 	case withTerms:
 		return op
 	case p.Protects():
@@ -252,12 +288,26 @@ func (pl *planning) warnings(policy Policy, allowed []site) (list []string) {
 			list = append(list, fmt.Sprintf("site %s has no host that can hold a copy: there will be one once a host has joined (scstore host token --site %s)", name, shell.Quote(string(name))))
 		}
 	}
-	switch n := len(allowed); {
-	case int(policy.Copies) <= max(n, 1):
-	case n <= 1:
+	switch copies, sites, hosts := int(policy.Copies), len(allowed), countHosts(allowed); {
+	case copies <= max(sites, 1) || policy.Local > 0 && copies-int(policy.Local) < sites:
+	case sites <= 1 && (copies == 2 || hosts < 2):
 		list = append(list, "there is no second site for a copy: until one has joined, a second host of the same site keeps one, if there is such a host")
+	case copies > hosts:
+		list = append(list, fmt.Sprintf("only %d hosts can hold a copy: the other copies are made when more hosts have joined", hosts))
+	case !pl.countsHosts:
+		list = append(list, "there are too few sites: further hosts of these sites get the other copies once all hosts run release 0.6")
 	default:
-		list = append(list, fmt.Sprintf("only %d sites can hold a copy: the other copies are made when more sites have joined", n))
+		list = append(list, "there are too few sites, so some of the copies are on hosts of the same site")
+	}
+	return list
+}
+
+// warnOfSmallSites names those of some sites that have fewer hosts than a policy has local copies.
+func (pl *planning) warnOfSmallSites(policy Policy, names ...meta.SiteID) (list []string) {
+	for _, s := range pl.sites {
+		if s.hosts < int(policy.Local) && slices.Contains(names, s.name) {
+			list = append(list, fmt.Sprintf("site %s has hosts for only %d of the %d local copies", s.name, s.hosts, policy.Local))
+		}
 	}
 	return list
 }

@@ -72,6 +72,7 @@ type planning struct {
 	*Planner
 	defaults    policy.Tree[Policy]
 	hasMajority bool // in all groups
+	countsHosts bool // The namespace has meta.LevelHosts, so every group can get it.
 	homes       map[meta.HostID]meta.SiteID
 	answers     map[meta.HostID]bool
 	here        meta.SiteID
@@ -83,6 +84,7 @@ func (p *Planner) begin() *planning {
 	status := p.Log.Status()
 	pl := &planning{Planner: p, here: status.Site, homes: map[meta.HostID]meta.SiteID{}, answers: map[meta.HostID]bool{}}
 	pl.defaults = p.defaults.Tree()
+	p.view(meta.GroupNamespace, func(s *meta.State) { pl.countsHosts = s.Level() >= meta.LevelHosts })
 	pl.hasMajority = !slices.ContainsFunc(status.Groups, func(g cluster.GroupStatus) bool { return !g.Majority })
 	for _, h := range status.Hosts {
 		pl.homes[h.Disk], pl.answers[h.Disk] = h.Site, h.Answers()
@@ -125,7 +127,7 @@ func (p *Planner) learnRoom(ctx context.Context) {
 // choice returns the choice of a placement for a volume. With rules, only the sites count that its rules allow.
 func (pl *planning) choice(f *placedFamily, path string, rules bool) choice {
 	id, now := f.Lead(), f.now[0]
-	c := choice{id: id, home: pl.homes[f.Owner], now: now, sites: slices.Clone(pl.sites)}
+	c := choice{id: id, home: pl.homes[f.Owner], now: now, sites: slices.Clone(pl.sites), countsHosts: pl.countsHosts}
 	c.awaited = slices.Contains(pl.joining, now.terms.StandIn)
 	if rules {
 		allows := pl.Placer.AllowedSites(id, f.Group, path)
@@ -206,7 +208,7 @@ func (pl *planning) carryOut(ctx context.Context, f *placedFamily, ops []step) e
 		return err
 	}
 	for _, op := range ops {
-		if err := pl.take(ctx, f.Group, op, op.PlaceVolume); err != nil && !errors.Is(err, scstore.ErrNotFound) {
+		if err := pl.take(ctx, f.Group, op, op.Entry()); err != nil && !errors.Is(err, scstore.ErrNotFound) {
 			return err
 		}
 	}

@@ -25,6 +25,7 @@ type Policy struct {
 	DegradeMs int64         `json:"degrade_ms,omitempty"`
 	LeaseMs   int64         `json:"lease_ms,omitempty"`
 	MaxLossMs int64         `json:"max_loss_ms,omitempty"`
+	Local     uint8         `json:"local_copies,omitempty"` // Without Sites and Copies there are only these, and Mode is sync.
 }
 
 var (
@@ -42,11 +43,15 @@ func ParsePolicy(req api.Placement, known []meta.Site) (p Policy, err error) {
 		return p, scstore.Hint(fmt.Errorf("failover %q: %w", req.Failover, scstore.ErrInvalid), "choose manual or auto, as in scstore placement set NAME --copies 2 --failover manual")
 	}
 	p.Mode, p.Failover = meta.Mode(mode), meta.Failover(failover)
-	if err := p.setTiming(req); err != nil {
+	onlyLocal, err := p.setLocal(req)
+	if err == nil {
+		err = p.setTiming(req)
+	}
+	if err != nil || onlyLocal {
 		return p, err
 	}
 	if len(req.Sites) == 0 {
-		return p, p.setCopies(req.CopyCount)
+		return p, p.setCopies(cmp.Or(req.CopyCount, req.LocalCopies))
 	}
 	for _, site := range req.Sites {
 		if !slices.ContainsFunc(known, func(s meta.Site) bool { return string(s.Name) == site }) {
@@ -56,6 +61,30 @@ func ParsePolicy(req api.Placement, known []meta.Site) (p Policy, err error) {
 	}
 	p.Sites = slices.Compact(slices.Sorted(slices.Values(p.Sites)))
 	return p, nil
+}
+
+// setLocal takes the number of local copies from a request, and reports whether that asks for no others.
+func (p *Policy) setLocal(req api.Placement) (onlyLocal bool, err error) {
+	n, byNumber := req.LocalCopies, len(req.Sites) == 0 && req.CopyCount != 0
+	onlyLocal = n > 1 && len(req.Sites) == 0 && (!byNumber || req.CopyCount == n)
+	what, hint := "", ""
+	switch {
+	case n < 0 || n > meta.MaxCopies:
+		what, hint = fmt.Sprint(n, " local copies"), fmt.Sprint("choose a number from 1 to ", meta.MaxCopies, ", including the owner's copy")
+	case byNumber && req.CopyCount < n:
+		what = fmt.Sprintf("%d copies in all, but %d local ones", req.CopyCount, n)
+		hint = "--copies includes the local copies: add one for each further site, or name the sites with --replicas"
+	case onlyLocal && req.Mode != "" && p.Mode != meta.ModeSync:
+		what = "the mode describes the copies at other sites, and there are none"
+		hint = "flushes always wait for local copies: leave out --mode, or add a site with --replicas"
+	case onlyLocal:
+		p.Local, p.Mode = uint8(n), meta.ModeSync
+		return true, nil
+	default:
+		p.Local = uint8(n)
+		return false, nil
+	}
+	return false, scstore.Hint(fmt.Errorf("%s: %w", what, scstore.ErrInvalid), "%s", hint)
 }
 
 func (p *Policy) setCopies(n int) error {
@@ -80,7 +109,7 @@ func (p *Policy) setCopies(n int) error {
 }
 
 func (p *Policy) setTiming(req api.Placement) error {
-	sync, auto := p.Mode == meta.ModeSync, p.Failover == meta.FailoverAuto
+	sync, auto := p.Waits(), p.Failover == meta.FailoverAuto
 	if p.MaxLossMs = req.MaxLossMs; sync && req.DegradeAfterMs != api.Never {
 		p.DegradeMs = cmp.Or(req.DegradeAfterMs, defaultDegradeMs)
 	}
@@ -91,10 +120,10 @@ func (p *Policy) setTiming(req api.Placement) error {
 	what, hint := "", ""
 	switch {
 	case !sync && req.DegradeAfterMs != 0:
-		what, hint = "a degrade timeout requires sync mode", "run scstore placement set with --mode sync, or without --degrade-after"
+		what, hint = "a degrade timeout requires sync mode or local copies", "run scstore placement set with --mode sync, or without --degrade-after"
 	case !auto && (req.LeaseMs != 0 || req.MaxLossMs != 0):
 		what, hint = "a lease or a maximum loss requires automatic failover", "run scstore placement set with --failover auto, or without --lease and --max-loss"
-	case auto && p.Mode == meta.ModeLazy:
+	case auto && !sync && p.Mode == meta.ModeLazy:
 		what, hint = "a lazy copy cannot take over", "run scstore placement set with --mode sync or --mode async"
 	case auto && !sync && p.MaxLossMs == 0:
 		what, hint = "automatic failover to an async copy can lose the last writes, but no loss is allowed", "run scstore placement set with --mode sync, or with an allowed loss such as --max-loss 10s"
@@ -113,8 +142,11 @@ func (p *Policy) setTiming(req api.Placement) error {
 // Protects reports whether flushes wait or another host takes over.
 func (p Policy) Protects() bool { return p.placement(nil).Protects() }
 
+// Waits reports whether flushes wait for copies.
+func (p Policy) Waits() bool { return p.placement(nil).Waits() }
+
 func (p Policy) placement(sites []meta.SiteID) meta.Placement {
-	return meta.Placement{Sites: sites, Mode: p.Mode, Failover: p.Failover}
+	return meta.Placement{Sites: sites, Mode: p.Mode, Failover: p.Failover, Local: p.Local}
 }
 
 func (p Policy) timing() meta.Timing {
@@ -124,7 +156,7 @@ func (p Policy) timing() meta.Timing {
 // Describe returns the policy as the API has it.
 func (p Policy) Describe() api.Placement {
 	out := api.Placement{Sites: []string{}, CopyCount: int(p.Copies), Mode: modes[p.Mode], Failover: cmp.Or(failovers[p.Failover], "manual"), LeaseMs: p.LeaseMs, MaxLossMs: p.MaxLossMs}
-	if p.Mode == meta.ModeSync {
+	if out.LocalCopies = int(p.Local); p.Waits() {
 		out.DegradeAfterMs = cmp.Or(p.DegradeMs, api.Never)
 	}
 	for _, site := range p.Sites {
@@ -140,12 +172,15 @@ func (p Policy) encode() string {
 
 // decodePolicy reads a stored policy. ok is false for one that this release cannot carry out.
 func decodePolicy(text string) (p Policy, ok bool) {
-	if json.Unmarshal([]byte(text), &p) != nil || (p.Copies == 0) == (len(p.Sites) == 0) || (p.Copies == 1) != (p.Mode == 0) {
+	if json.Unmarshal([]byte(text), &p) != nil || (p.Copies == 1) != (p.Mode == 0) {
+		return p, false
+	}
+	if p.Copies > 0 && (len(p.Sites) > 0 || p.Copies <= p.Local) || p.Copies == 0 && len(p.Sites) == 0 && p.Local < 2 {
 		return p, false
 	}
 	op := meta.PlaceVolume{ID: scstore.RootFolder, Placement: p.placement(p.Sites), Timing: p.timing(),
 		Terms: meta.PlacementTerms{Copies: p.Copies}}
-	return p, meta.Command{Op: op}.Validate() == nil
+	return p, meta.Command{Op: op.Entry()}.Validate() == nil
 }
 
 // placed is the placement that a volume has.
@@ -167,7 +202,7 @@ func placedIn(s *meta.State, id scstore.VolumeID) (p placed) {
 	if p.timing.LeaseMs == 0 {
 		p.timing.MaxLossMs = 0
 	}
-	if p.Mode != meta.ModeSync {
+	if !p.Waits() {
 		p.timing.DegradeMs = 0
 	}
 	return p
@@ -182,13 +217,17 @@ func (p placed) staying() []meta.SiteID {
 func (p placed) named() []meta.SiteID { return without(p.staying(), p.terms.StandIn) }
 
 func (p placed) policy() Policy {
-	return Policy{Sites: p.named(), Copies: p.terms.Copies, Mode: p.Mode, Failover: p.Failover, DegradeMs: p.timing.DegradeMs, LeaseMs: p.timing.LeaseMs, MaxLossMs: p.timing.MaxLossMs}
+	return Policy{
+		Sites: p.named(), Copies: p.terms.Copies, Local: p.Local, Mode: p.Mode, Failover: p.Failover,
+		DegradeMs: p.timing.DegradeMs, LeaseMs: p.timing.LeaseMs, MaxLossMs: p.timing.MaxLossMs,
+	}
 }
 
 func (p placed) equal(o placed) bool { return p.equalInLog(o) && p.replacement.equal(o.replacement) }
 
 func (p placed) equalInLog(o placed) bool {
-	return slices.Equal(p.Sites, o.Sites) && p.Mode == o.Mode && p.Failover == o.Failover && p.timing == o.timing && p.terms == o.terms
+	sameHosts := p.Local == o.Local && slices.Equal(p.Extra, o.Extra)
+	return sameHosts && slices.Equal(p.Sites, o.Sites) && p.Mode == o.Mode && p.Failover == o.Failover && p.timing == o.timing && p.terms == o.terms
 }
 
 func (p placed) op(id scstore.VolumeID) meta.PlaceVolume {
@@ -207,7 +246,9 @@ func (p placed) isOwn() bool { return !p.terms.Inherited && p.isDecided() }
 
 func (p placed) describe() api.Placement {
 	out := p.policy().Describe()
-	out.FormerSite, out.Inherited = string(p.terms.StandIn), p.terms.Inherited
+	if out.Inherited = p.terms.Inherited; p.terms.StandIn != p.Home {
+		out.FormerSite = string(p.terms.StandIn)
+	}
 	out.LeavingSites = siteNames(p.replacement.Leaving)
 	return out
 }

@@ -7,6 +7,7 @@
 //	plan          the operations that give volumes their policies: their own ones, or those of their folders
 //	defaults      the policies of folders
 //	verdicts      the answers of package verdict, for the API
+//	units         what a failover or a failback of a whole site has to move
 //	survey        all promises that are not kept, and their metrics
 //	secure        makes a command wait for the copies of a sync placement
 //	firstcopy     makes the flushes of a new volume wait for its first copies
@@ -70,7 +71,7 @@ type Options struct {
 	// MakeFolder returns a folder, which it creates if necessary. The path ends with a slash.
 	MakeFolder func(ctx context.Context, path string) (scstore.VolumeID, error)
 	Problems   *problem.Board
-	// AwayAfter is how long a host may be silent before a neighbour takes over its copies; 0: half a minute.
+	// AwayAfter is how long a host may be silent before its neighbours get the new copies of its site; 0: half a minute.
 	AwayAfter time.Duration
 	Logger    *slog.Logger
 }

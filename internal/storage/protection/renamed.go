@@ -38,7 +38,7 @@ func (s *Securer) beforeRename(name string, flushesWait bool) (after func(contex
 	}
 	keys, wasSync := family.Finder{Log: s.Log}.At(name), map[scstore.VolumeID]bool{}
 	for _, key := range keys {
-		s.view(key.Group, func(st *meta.State) { wasSync[key.ID] = placedIn(st, key.ID).Mode == meta.ModeSync })
+		s.view(key.Group, func(st *meta.State) { wasSync[key.ID] = placedIn(st, key.ID).Waits() })
 	}
 	return func(ctx context.Context) ([]string, error) {
 		return s.adoptAll(retry.Ensure(ctx), keys, wasSync, flushesWait)

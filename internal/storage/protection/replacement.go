@@ -175,6 +175,11 @@ func (f *placedFamily) stepTo(next placed, i int) step {
 
 // take proposes the operation of a step, together with its replacement.
 func (st *state) take(ctx context.Context, g meta.GroupID, s step, op meta.Op) error {
+	if s.Placement.CountsHosts() {
+		if _, err := st.Log.Raise(ctx, g, meta.LevelHosts); err != nil {
+			return err
+		}
+	}
 	if !s.replacement.isZero() {
 		if err := st.storeReplacement(ctx, s.ID, s.replacement); err != nil {
 			return err
@@ -210,8 +215,12 @@ func describeReplacement(now, next placed, home meta.SiteID) string {
 	switch r := next.replacement; {
 	case !r.isZero():
 		return "the copy at " + listSites(r.Leaving) + " stays until the one at " + listSites(r.Awaited) + " is complete"
-	case now.Copies() && next.Copies() && isLocal(now) != isLocal(next):
-		return "the former copy does not wait for the new one, because a second copy at site " + string(home) + " excludes other sites"
+	case !now.Copies() || !next.Copies() || isLocal(now) == isLocal(next):
+	case next.Local > 1 && isLocal(next):
+		return "the copies at other sites are not kept up to date any more"
+	case next.CopiesAt(home, home) == 0 || isLocal(next):
+		return "the former copy does not wait for the new one, because a second copy at site " + string(home) +
+			" excludes other sites; --local-copies keeps both"
 	}
 	return ""
 }

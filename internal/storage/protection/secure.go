@@ -49,7 +49,7 @@ func (s *Securer) Secure(ctx context.Context, id scstore.VolumeID, g meta.GroupI
 // synchronous returns those of the volumes of a VM, or the volume alone, that have mode sync.
 func (s *Securer) synchronous(id scstore.VolumeID, g meta.GroupID) (ids []scstore.VolumeID) {
 	s.view(g, func(st *meta.State) {
-		ids = slices.DeleteFunc(st.Together(id), func(each scstore.VolumeID) bool { return placedIn(st, each).Mode != meta.ModeSync })
+		ids = slices.DeleteFunc(st.Together(id), func(each scstore.VolumeID) bool { return !placedIn(st, each).Waits() })
 	})
 	return ids
 }

@@ -67,7 +67,7 @@ func Scattered(defaults Defaults, members []Member) bool {
 			p.Sites = members[leaderOf(members, i)].placed.named()
 		}
 		switch sites := without(p.Sites, m.Home); {
-		case !p.replicates() || len(sites) == 0:
+		case !p.replicates() || p.Mode == meta.ModeLazy || len(sites) == 0:
 		case replicated:
 			common = slices.DeleteFunc(common, func(site meta.SiteID) bool { return !slices.Contains(sites, site) })
 		default:

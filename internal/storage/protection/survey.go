@@ -39,21 +39,35 @@ type found struct {
 	mends   bool
 }
 
+// exposure counts the volumes and VMs with a placement that would lose flushed writes.
+type exposure struct{ withHost, withSite int }
+
+func (e *exposure) add(s *subject, w verdict.World) {
+	owner := s.Owner()
+	if verdict.Judge(&s.Subject, w, []meta.HostID{owner}).Loss > verdict.Unflushed {
+		e.withHost++
+	}
+	if verdict.Judge(&s.Subject, w, w.At(w.Hosts[owner].Site)).Loss > verdict.Unflushed {
+		e.withSite++
+	}
+}
+
 // shortfalls returns all promises that are not kept, by name.
-func (o *Outlook) shortfalls() []found {
-	list := o.foreignShortfalls()
+func (o *Outlook) shortfalls() (list []found, exposed exposure) {
+	list = o.foreignShortfalls()
 	for _, g := range cluster.VolumeGroupIDs() {
 		var ids []scstore.VolumeID
 		o.view(g, func(s *meta.State) { ids = s.Promised() })
 		w := o.world(g)
 		o.each(g, ids, func(s *subject) {
+			exposed.add(s, w)
 			for _, short := range verdict.Shortfalls(&s.Subject, w) {
 				list = append(list, o.describe(s, short, w))
 			}
 		})
 	}
 	slices.SortFunc(list, func(a, b found) int { return cmp.Or(strings.Compare(a.Name, b.Name), strings.Compare(a.Text, b.Text)) })
-	return list
+	return list, exposed
 }
 
 func (o *Outlook) describe(s *subject, short verdict.Shortfall, w verdict.World) found {
@@ -97,6 +111,7 @@ func (o *Outlook) down() (list []api.Verdict) {
 type survey struct {
 	shortfalls []found // without those that are still within their grace
 	down       []api.Verdict
+	exposed    exposure
 	graceEnds  time.Time // the first of those; zero if there is none
 }
 
@@ -119,8 +134,9 @@ func (s *Surveyor) survey() survey {
 		return s.last
 	}
 	o, passing := s.Outlook(), map[string]time.Time{}
-	s.last = survey{down: o.down()}
-	for _, f := range o.shortfalls() {
+	shortfalls, exposed := o.shortfalls()
+	s.last = survey{down: o.down(), exposed: exposed}
+	for _, f := range shortfalls {
 		passing[f.Name] = cmp.Or(s.passing[f.Name], begun)
 		switch ends := passing[f.Name].Add(arrivalGrace); {
 		case !f.passing || !ends.After(begun):
@@ -253,6 +269,10 @@ func (s *Surveyor) Metrics() []prometheus.Collector {
 	}
 	return []prometheus.Collector{
 		gauge("shortfalls", "Volumes and VMs for which a loss would be worse than their placements say.", func() int { return len(s.survey().shortfalls) }),
+		gauge("lossy_if_host_lost", "Volumes and VMs with copies that would lose flushed writes with their owner.",
+			func() int { return s.survey().exposed.withHost }),
+		gauge("lossy_if_site_lost", "Volumes and VMs with copies that would lose flushed writes with their owner's site.",
+			func() int { return s.survey().exposed.withSite }),
 		gauge("down", "Volumes and VMs whose owner does not answer.", func() int { return len(s.survey().down) }),
 		gauge("undecided_volumes", "Volumes without a second copy about which nobody has decided.", s.undecided),
 		gauge("maintained_hosts", "Hosts from which nothing is taken over.", func() int { return len(s.maintenance()) }),

@@ -50,7 +50,8 @@ func (o *Outlook) world(g meta.GroupID) verdict.World {
 	return verdict.World{Hosts: o.hosts, Voters: [][]meta.HostID{o.voters[g], o.voters[meta.GroupNamespace]}}
 }
 
-func (o *Outlook) place(d meta.HostID) string {
+// Place returns a host as SITE/HOST.
+func (o *Outlook) Place(d meta.HostID) string {
 	if h, known := o.hosts[d]; known {
 		return string(h.Site) + "/" + h.Name
 	}
@@ -104,8 +105,8 @@ func (o *Outlook) rank(s *subject) {
 	}
 }
 
-// refresh asks the hosts whether their disks are full, and for their hardware, as far as that is due and matters.
-func (o *Outlook) refresh(ctx context.Context) {
+// Refresh asks the hosts whether their disks are full, and for their hardware, as far as that is due and matters.
+func (o *Outlook) Refresh(ctx context.Context) {
 	copies, machines := o.defaults.Tree().HasFolders(), false
 	for _, g := range cluster.VolumeGroupIDs() {
 		o.view(g, func(st *meta.State) {
@@ -127,7 +128,7 @@ func (o *Outlook) refresh(ctx context.Context) {
 func (o *Outlook) judge(s *subject, place string, lost []meta.HostID) api.Verdict {
 	got := verdict.Judge(&s.Subject, o.world(s.group), lost)
 	out := api.Verdict{
-		Name: s.name, VM: s.Machine != nil, Owner: o.place(s.Owner()), Lost: place, Outcome: outcomes[got.Outcome], Successor: o.place(got.Successor),
+		Name: s.name, VM: s.Machine != nil, Owner: o.Place(s.Owner()), Lost: place, Outcome: outcomes[got.Outcome], Successor: o.Place(got.Successor),
 		Loss: losses[got.Loss], WithinMs: got.WithinMs, Why: got.Why, Torn: got.Torn, Boots: got.Boots, Hindrance: got.Hindrance,
 	}
 	for _, snap := range got.Snapshots[:min(len(got.Snapshots), api.MaxVerdictSnapshots)] {
@@ -203,7 +204,7 @@ func (o *Outlook) Of(ctx context.Context, id scstore.VolumeID, g meta.GroupID, a
 		out.IfLost.Shortfall = problem
 	}
 	own := s.Volumes[slices.IndexFunc(s.Volumes, func(v verdict.Volume) bool { return v.ID == id })]
-	if out.Manual = out.IfLost.Host.Why; len(without(own.Placement.Sites, home)) > 0 {
+	if out.Manual = out.IfLost.Host.Why; len(without(own.Placement.Sites, home)) > 0 && own.Placement.Local < 2 {
 		out.Manual = out.IfLost.Site.Why
 	}
 	w.Voters = nil // they decide who may go on, and not which host has the data
@@ -240,8 +241,8 @@ func (o *Outlook) volumesIn(g meta.GroupID, wanted func(meta.Record) bool) (ids 
 	return ids
 }
 
-// find returns the hosts at a SITE or SITE/HOST, or the host of a name. Errors: ErrInvalid, ErrNotFound.
-func (o *Outlook) find(name string) (place string, hosts []meta.HostID, err error) {
+// Find returns the hosts at a SITE or SITE/HOST, or the host of a name. Errors: ErrInvalid, ErrNotFound.
+func (o *Outlook) Find(name string) (place string, hosts []meta.HostID, err error) {
 	if name == "" {
 		return "", nil, scstore.Hint(fmt.Errorf("no site or host is named: %w", scstore.ErrInvalid), "list the sites and hosts with scstore host ls")
 	}
@@ -249,8 +250,8 @@ func (o *Outlook) find(name string) (place string, hosts []meta.HostID, err erro
 		return name, hosts, nil
 	}
 	for _, h := range o.Log.Status().Hosts {
-		if h.State != meta.HostRemoved && (h.Name == name || o.place(h.Disk) == name) {
-			return o.place(h.Disk), []meta.HostID{h.Disk}, nil
+		if h.State != meta.HostRemoved && (h.Name == name || o.Place(h.Disk) == name) {
+			return o.Place(h.Disk), []meta.HostID{h.Disk}, nil
 		}
 	}
 	return "", nil, scstore.Hint(fmt.Errorf("site or host %s: %w", shell.Quote(name), scstore.ErrNotFound), "list the sites and hosts with scstore host ls")
@@ -259,11 +260,11 @@ func (o *Outlook) find(name string) (place string, hosts []meta.HostID, err erro
 // WhatIf is that of api.Protecting.
 func (v *Verdicts) WhatIf(ctx context.Context, name string) ([]api.Verdict, error) {
 	o := v.Outlook()
-	place, lost, err := o.find(name)
+	place, lost, err := o.Find(name)
 	if err != nil {
 		return nil, err
 	}
-	o.refresh(ctx)
+	o.Refresh(ctx)
 	list := []api.Verdict{}
 	for _, g := range cluster.VolumeGroupIDs() {
 		o.each(g, o.volumesIn(g, func(meta.Record) bool { return true }), func(s *subject) {
@@ -302,17 +303,19 @@ func (v *Verdicts) WeakenedSoon(ctx context.Context, name string, patience time.
 func (v *Verdicts) Weakened(name string, beforeDrain bool) (list []api.Shortfall) {
 	now, then := v.Outlook(), v.Outlook()
 	for d, h := range then.hosts {
-		if h.Name == name || then.place(d) == name { // it may be off already
+		if h.Name == name || then.Place(d) == name { // it may be off already
 			on, off := h, h
 			on.Answers, off.Answers = !h.Witness || h.Answers, false
 			now.hosts[d], then.hosts[d] = on, off
 		}
 	}
 	before := map[api.Shortfall]bool{}
-	for _, f := range now.shortfalls() {
+	present, _ := now.shortfalls()
+	future, _ := then.shortfalls()
+	for _, f := range present {
 		before[f.Shortfall] = true
 	}
-	for _, f := range then.shortfalls() {
+	for _, f := range future {
 		if !before[f.Shortfall] && (!beforeDrain || !f.mends) && len(list) < api.MaxSafetyItems {
 			list = append(list, f.Shortfall)
 		}

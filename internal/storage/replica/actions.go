@@ -139,8 +139,12 @@ func (x executor) startWork(action protocol.Action) bool {
 	}
 	switch a := action.(type) {
 	case protocol.Fetch:
-		f.next = jumpPlan{Fetch: a, sources: r.set.sources(v, a.Holders...)}
-		submit(transfer.KindJump, f.jump)
+		f.next = jumpPlan{Fetch: a, sources: r.set.sources(v, a.Holders...), rebuilds: isRebuild(v, a, r.copy.Retention().Priority)}
+		if f.next.rebuilds { // The volumes with the fewest copies come first.
+			r.set.fetcher.Submit(transfer.Job{Volume: r.id, Kind: transfer.KindRebuild, Priority: -v.CountReliable(), Run: f.jump})
+		} else {
+			submit(transfer.KindJump, f.jump)
+		}
 	case protocol.FollowChanges:
 		if tap := r.writer.tap; tap != nil {
 			tap.Follow(a)

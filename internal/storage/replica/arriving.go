@@ -96,10 +96,10 @@ func (a arriving) mirrorsUpTo(ctx context.Context, at scstore.Position) (reached
 
 func (a arriving) Synchronous() bool { return a.r.synchronous() }
 
-// synchronous reports whether the volume has mode sync.
+// synchronous reports whether the flushes of the volume wait for copies.
 func (r *Replica) synchronous() bool {
 	v, err := r.view()
-	return err == nil && v.Placement.Mode == meta.ModeSync
+	return err == nil && v.Placement.Waits()
 }
 
 func (a arriving) Hold(sizeBytes int64, from meta.DiskID) error {

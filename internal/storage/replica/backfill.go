@@ -225,7 +225,7 @@ func (f *olderFetch) fetch(ctx context.Context, class quicnet.Class) error {
 	}
 	o := propagate.FetchOptions{
 		Jump:  propagate.JumpOptions{Volume: f.r.id, From: stage.From, To: stage.To, Window: stage.Blocks()},
-		Stage: staging{ctx, f.room, f.job, stage.Table}, Tally: &f.r.traffic.tally,
+		Stage: staging{ctx: ctx, room: f.room, j: f.job, t: stage.Table}, Tally: &f.r.traffic.tally,
 		Digest:   func(number uint64, _ []scstore.Extent) (scstore.Digest, error) { return head.DigestSpan(number) },
 		Staged:   func(window scstore.Extent) ([]scstore.Extent, error) { return stage.Staged(ctx, stage.From, window) },
 		Progress: func(got propagate.Progress) { f.job.progress.Store(&got) },

@@ -122,7 +122,7 @@ func (s *Set) FlushToSites(ctx context.Context, id scstore.VolumeID) error {
 		return nil
 	}
 	v, err := r.view()
-	if err != nil || v.Placement.Mode != meta.ModeSync {
+	if err != nil || !v.Placement.Waits() {
 		return err
 	}
 	ctx, end := retry.Wait(ctx, forSyncCopies)
@@ -141,7 +141,7 @@ func (s *Set) AwaitFirstCopies(id scstore.VolumeID, sites []meta.SiteID) error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v, err := r.view()
-	if err != nil || r.facts.Fence == 0 || v.Placement.Mode != meta.ModeSync {
+	if err != nil || r.facts.Fence == 0 || !v.Placement.Waits() {
 		return err
 	}
 	r.facts.Waits, r.facts.Awaited = true, protocol.Unjoined(&v, sites)

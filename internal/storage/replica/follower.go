@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"slices"
 	"sync"
+	"sync/atomic"
 
 	"scstore"
 	"scstore/fs/volume"
@@ -18,6 +19,8 @@ type follower struct {
 	r       *Replica
 	mapping token // is held while a map is fetched; taken before Replica.mu, a clone's before its base's
 	cache   cache
+
+	rebuilding atomic.Pointer[jump] // This is the running jump, if it is a rebuild.
 
 	// These change together with the table, so Replica.mu guards them.
 	next     jumpPlan // for the job in the fetcher's queue; zero if no jump is due
@@ -40,7 +43,8 @@ type follower struct {
 // jumpPlan is a fetch that the machine has asked for, with its holders as sources.
 type jumpPlan struct {
 	protocol.Fetch
-	sources []transfer.Source
+	sources  []transfer.Source
+	rebuilds bool
 }
 
 // succeeded records that the copy has reached a position, for which it has fetched some blocks. Replica.mu is held.

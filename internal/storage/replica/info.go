@@ -130,7 +130,7 @@ func (r *Replica) describe(v *core.View, holders []meta.DiskID) (out Info) {
 		}
 	}
 	if out.Role == RoleOwner && r.table != nil {
-		if out.OnlyBytes, out.OnlyAtMost = r.table.StoredSince(s.ctx, v.NewestElsewhere()); r.writer.exposed.since != 0 {
+		if out.OnlyBytes, out.OnlyAtMost = r.table.StoredSince(s.ctx, v.NewestDistant()); r.writer.exposed.since != 0 {
 			out.OnlyFor, out.OnlyForLonger = s.now()-r.writer.exposed.since, r.writer.exposed.earlier
 		}
 	}

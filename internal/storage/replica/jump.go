@@ -22,12 +22,17 @@ type staging struct {
 	room *copyRoom
 	j    *jump
 	t    *table.Table
+
+	rebuilds *rebuilds // It is nil unless the jump is a rebuild.
 }
 
 // WriteBlocks stages blocks. If the disk is full the jump ends, because another source would not
 // help.
 func (g staging) WriteBlocks(first scstore.BlockIndex, p []byte) error {
 	err := g.room.check(g.ctx)
+	if err == nil && g.rebuilds != nil {
+		err = g.rebuilds.pace(g.ctx, len(p))
+	}
 	if err == nil {
 		err = g.j.do(func() error { return g.t.WriteBlocks(first, p) })
 		g.room.stored(int64(len(p)))
@@ -135,9 +140,15 @@ func (f *follower) runJump(ctx context.Context, j *jump, p jumpPlan, room *copyR
 	}
 	defer done()
 	t := head.table
+	stage := staging{ctx: ctx, room: room, j: j, t: t}
+	if p.rebuilds {
+		stage.rebuilds = &r.set.rebuilds
+		f.rebuilding.Store(j)
+		defer f.rebuilding.Store(nil)
+	}
 	if err := transfer.Jump(ctx, propagate.FetchOptions{
 		Jump:  propagate.JumpOptions{Volume: r.id, From: r.flattening.changesSince(p.From), To: p.To, Window: t.Blocks()},
-		Stage: staging{ctx, room, j, t}, Base: base, Digest: head.digest, Shortcut: &r.traffic.reuse, Tally: &r.traffic.tally,
+		Stage: stage, Base: base, Digest: head.digest, Shortcut: &r.traffic.reuse, Tally: &r.traffic.tally,
 		Staged: func(window scstore.Extent) ([]scstore.Extent, error) { return t.Staged(ctx, p.From, window) },
 		Progress: func(got propagate.Progress) {
 			j.progress.Store(&got)

@@ -61,7 +61,7 @@ func (w *writer) exposure(v *core.View) exposure {
 	if r.traffic.replicated.Store(replicated); !replicated {
 		return exposure{}
 	}
-	has := v.NewestElsewhere()
+	has := v.NewestDistant()
 	next := exposure{since: w.oldestWrite(has)}
 	switch before := s.o.Laggings[r.id]; {
 	case next.since == 0:

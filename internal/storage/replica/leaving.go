@@ -117,7 +117,7 @@ func (l leaving) Confirmed(to meta.DiskID) (at scstore.Position) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	v, err := r.view()
-	if err != nil || v.Placement.Mode != meta.ModeSync || r.set.o.Net.Version(to) < quicnet.WireMoves {
+	if err != nil || !v.Placement.Waits() || r.set.o.Net.Version(to) < quicnet.WireMoves {
 		return at
 	}
 	if at = r.owner.Confirmed(&v, to); !r.table.Marked(at) {
@@ -300,7 +300,7 @@ func (l leaving) awaitReady(ctx context.Context, to meta.DiskID, o MoveOptions, 
 	if r.missingBytes() > 0 { // no copy can follow it, so AwaitArrival waits afterwards instead
 		return nil
 	}
-	if v, _ := r.view(); o.WaitComplete || v.Placement.Mode == meta.ModeSync && l.placesAt(to) == nil { // else flushes would wait after the move
+	if v, _ := r.view(); o.WaitComplete || v.Placement.Waits() && l.placesAt(to) == nil { // else flushes would wait after the move
 		if err := l.waitThere(ctx, to); err != nil {
 			return fmt.Errorf("wait until it is at %s: %w", s.o.HostName(to), err)
 		}
@@ -374,7 +374,7 @@ func (l leaving) placesAt(to meta.DiskID) error {
 		return err
 	}
 	p := v.Placement
-	if p.Mode == meta.ModeLazy && slices.Contains(p.Sites, site) {
+	if p.ModeAt(site) == meta.ModeLazy {
 		return scstore.Hint(fmt.Errorf("its copy at site %s is lazy, so it never becomes complete: %w", site, scstore.ErrInvalid), "change the copy with scstore placement set --mode async, or run scstore volume move without --wait-complete to copy the data after the move")
 	}
 	if !slices.Contains(p.Sites, site) {

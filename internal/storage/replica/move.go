@@ -66,7 +66,7 @@ func (s *Set) newMover() *move.Mover {
 		},
 		Alive: s.server.alive, Holds: s.server.holds, Between: s.betweenHeads, Lag: s.lagOf,
 		TakenOver:  func(ctx context.Context, id scstore.VolumeID, g meta.GroupID) { s.o.Audience.TakenOver(ctx, id, g) },
-		Successors: s.o.Successors, RenewedWithin: s.leases.RenewedWithin,
+		Successors: s.o.Successors, RenewedWithin: s.leases.RenewedWithin, Hears: s.o.Hears,
 	})
 }
 
@@ -229,7 +229,7 @@ func (s *Set) AwaitArrival(ctx context.Context, ids ...scstore.VolumeID) error {
 		}
 		if err := retry.Follow(ctx, what, core.PinLease, pollInterval, func() (missing int64, done bool, err error) {
 			v, err := r.view()
-			if err != nil || len(v.Tethers) == 0 || v.Placement.Mode != meta.ModeSync && !IsRelayed(s, id) {
+			if err != nil || len(v.Tethers) == 0 || !v.Placement.Waits() && !IsRelayed(s, id) {
 				return 0, true, err
 			}
 			there, _ := s.mover.Alive(ctx, v.Tenure.Holder, id) // silence is no progress

@@ -70,6 +70,7 @@ type Options struct {
 	Laggings     map[scstore.VolumeID]Lagging // from before the restart; may be nil
 	HostName     func(meta.DiskID) string     // the name of a disk's host, for messages; nil: the disk. It must not block
 	SealInterval time.Duration                // between two epochs, if other sites have copies; default DefaultSealInterval
+	ReplaceAfter time.Duration                // default DefaultReplaceAfter
 	LeaseClock   func() time.Duration         // default lease.Now
 	// Wanted reports whether a VM of this host has an image in its drive. Then a copy of it stays. It is
 	// asked again every few seconds. It may read the applied state, and must neither wait nor call the Set. nil: none has.
@@ -106,6 +107,9 @@ func (o *Options) setDefaults() {
 	}
 	if o.SealInterval == 0 {
 		o.SealInterval = DefaultSealInterval
+	}
+	if o.ReplaceAfter == 0 {
+		o.ReplaceAfter = DefaultReplaceAfter
 	}
 	if o.HostName == nil {
 		o.HostName = func(d meta.DiskID) string { return string(d) }

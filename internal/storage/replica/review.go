@@ -26,7 +26,7 @@ func (s *Set) view(g meta.GroupID, id scstore.VolumeID) (v core.View, err error)
 	}
 	err = s.o.Log.View(g, func(st *meta.State) { v = core.ViewOf(st, s.self(), id) })
 	if err == nil {
-		err = s.skipWitnesses(&v)
+		err = s.completeChoices(&v)
 	}
 	return v, err
 }

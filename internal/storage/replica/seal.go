@@ -68,7 +68,7 @@ func (w *writer) sealLocked(ctx context.Context, how sealOptions) (core.Point, b
 		}
 		return w.sealLocked(ctx, how)
 	}
-	streams := state.Streams && state.Placement.Mode == meta.ModeSync // Flushes wait behind the mark until the seal has ended.
+	streams := state.Streams && state.Placement.Waits() // Flushes wait behind the mark until the seal has ended.
 	written, undo := w.beginSeal(d)
 	m, err := w.sealVolume(ctx, v, volume.SealOptions{
 		Unhashed: !state.Followed() || how.unhashed || streams, Unsynced: how.forFlush, Progress: how.progress, Meet: how.meet,
@@ -212,7 +212,7 @@ func (w *writer) needsFirstEpoch() bool {
 // sealByTime seals an epoch in the background, together with the volumes of its VM if there are such.
 func (w *writer) sealByTime(a protocol.SealByTime) {
 	r := w.r
-	if len(a.Together) > 0 && r.set.sealMoment(a.Together, a.Uncredited) || !w.sealing.tryLock() {
+	if len(a.Together) > 0 && r.set.sealMoment(a.Together, a.Uncredited || a.Always) || !w.sealing.tryLock() {
 		return
 	}
 	if !r.set.take(r.set.slots.seals, func(ctx context.Context) {

@@ -87,6 +87,8 @@ type Set struct {
 	reviewer reviewer
 	server   server
 	creator  creator
+	absences absences
+	rebuilds rebuilds
 	space    *budget.Budget
 	unfiled  rate.Sometimes // limits the log lines about files of facts
 
@@ -127,7 +129,7 @@ func Open(ctx context.Context, o Options) (*Set, error) {
 	s.space = budget.New(budget.Options{
 		Store: inventory{holder{s}}, Holders: o.Holders, CheckLog: o.CheckLogSpace, Spawn: s.spawn, Logger: o.Logger,
 	})
-	s.creator.s = s
+	s.creator.s, s.absences.since, s.rebuilds.limiter = s, map[absentee]time.Duration{}, newRebuildLimiter()
 	s.stock = stock.New(stock.Options{
 		Blocks: o.Blocks, Net: o.Net, Projects: o.Projects, Spawn: s.spawn, Logger: o.Logger,
 		Cluster: stock.Applied{Disk: o.Disk, Site: o.Site, Groups: o.Groups, View: o.Log.View},

@@ -12,7 +12,6 @@ import (
 	"time"
 
 	"scstore"
-	"scstore/consensus/meta"
 	"scstore/fs/volume"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/device"
@@ -96,7 +95,7 @@ func (w *writer) adoptNow(fence scstore.Fence, start scstore.Position) error {
 		return err
 	}
 	old := r.facts
-	r.facts.Waits = state.Placement.Mode == meta.ModeSync
+	r.facts.Waits = state.Placement.Waits()
 	r.facts.Leased = state.Protection.AcceptedMs > 0 || old.Fence != 0 && old.Leased
 	r.facts.Fence, r.facts.Head, r.facts.Pending, r.facts.Draining = fence, start, nil, nil
 	r.facts.Jump, r.facts.Creating, r.facts.Acquired = nil, false, false

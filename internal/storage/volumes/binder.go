@@ -102,8 +102,9 @@ func (b *Binder) bind(ctx context.Context, guest guests.Process, ids []scstore.V
 		return nil
 	}
 	var apart *guests.Apart
-	switch async := slices.ContainsFunc(disks, func(d copiedDisk) bool { return d.placement.Mode == meta.ModeAsync }); {
-	case len(disks) < 2 || !async:
+	needsTie := func(d copiedDisk) bool { return d.placement.Mode == meta.ModeAsync || d.placement.Local > 1 }
+	switch {
+	case len(disks) < 2 || !slices.ContainsFunc(disks, needsTie):
 		err = b.untie(ctx, disks)
 	case slices.ContainsFunc(disks, func(d copiedDisk) bool { return !b.alike(d.placement, disks[0].placement) }):
 		apart, err = &guests.Apart{Guest: guest.String(), Why: "they have different placements"}, b.untie(ctx, disks)
@@ -162,7 +163,7 @@ func (b *Binder) alike(x, y meta.Placement) bool {
 	elsewhere := func(p meta.Placement) []meta.SiteID {
 		return slices.DeleteFunc(slices.Clone(p.Sites), func(site meta.SiteID) bool { return site == b.Site })
 	}
-	return x.Mode == y.Mode && x.Failover == y.Failover && slices.Equal(elsewhere(x), elsewhere(y))
+	return x.Mode == y.Mode && x.Local == y.Local && x.Failover == y.Failover && slices.Equal(elsewhere(x), elsewhere(y))
 }
 
 func (b *Binder) untie(ctx context.Context, disks []copiedDisk) error {

@@ -14,6 +14,7 @@ import (
 	"scstore/internal/control"
 	"scstore/internal/control/health"
 	"scstore/internal/control/problem"
+	"scstore/internal/storage/replica"
 )
 
 // What status tells of all volumes is counted as they change (meta.State.Count). So its cost depends
@@ -127,6 +128,15 @@ func (c *Census) Problems() (list []problem.Problem) {
 		list = append(list, problem.AnnouncedIf(announced, found...)...)
 	}
 	return list
+}
+
+// Rebuilds describes the first copies that this host is fetching, or returns nil.
+func (c *Census) Rebuilds() *api.Rebuilds {
+	now := replica.Rebuilds(c.Replicas)
+	if now.Running+now.Waiting == 0 {
+		return nil
+	}
+	return &api.Rebuilds{Running: now.Running, Waiting: now.Waiting, DoneBytes: now.DoneBytes, TotalBytes: now.TotalBytes}
 }
 
 // Lacking lists the copies for which this host has no space, by name.

@@ -153,7 +153,7 @@ func (f *facts) here(disk meta.HostID) string {
 
 // lazy reports whether the placement requires only the manifest on a disk.
 func (f *facts) lazy(r meta.Replica) bool {
-	return f.policy.Mode == meta.ModeLazy && r.Disk != f.tenure.Holder && slices.Contains(f.policy.Sites, r.Site)
+	return f.policy.ModeAt(r.Site) == meta.ModeLazy && r.Disk != f.tenure.Holder
 }
 
 // copies lists the copies, by host.

@@ -364,13 +364,15 @@ func (v *FileVolumes) Property(ctx context.Context, inode scstore.Inode, name st
 func (v *FileVolumes) Place(ctx context.Context, inode scstore.Inode, sites string) error {
 	list, mode, _ := strings.Cut(strings.TrimSpace(sites), " ")
 	was, p := v.Protection.Planner.Describe(inode.ID, inode.Group), api.Placement{Sites: strings.Split(list, ","), Mode: mode}
-	if mode == "" && was.Mode == "sync" {
+	if onlyLocal := was.LocalCopies > 1 && len(was.Sites) == 0; mode == "" && was.Mode == "sync" && !onlyLocal {
 		p.Mode = was.Mode
 	}
-	if p.Mode == "sync" {
+	p.LocalCopies = was.LocalCopies
+	waits := p.Mode == "sync" || p.LocalCopies > 1
+	if waits {
 		p.DegradeAfterMs = was.DegradeAfterMs
 	}
-	if p.Mode == "sync" || mode != "lazy" && was.MaxLossMs > 0 {
+	if waits || mode != "lazy" && was.MaxLossMs > 0 {
 		p.Failover, p.LeaseMs, p.MaxLossMs = was.Failover, was.LeaseMs, was.MaxLossMs
 	}
 	_, err := v.placements.SetPlacement(ctx, v.records.pathOf(inode.ID), p)

@@ -42,7 +42,7 @@ func (st *state) placeImage(ctx context.Context, id scstore.VolumeID, g meta.Gro
 // placeCD adds the sites of a VM's placement to that of the image in its drive, as far as the image's rules allow: the
 // VM may have to start there after its host is lost.
 func (st *state) placeCD(ctx context.Context, image scstore.VolumeID, of meta.Placement) error {
-	if image.IsZero() || of.Mode == 0 || of.Mode == meta.ModeLazy {
+	if image.IsZero() || !of.Copies() {
 		return nil
 	}
 	var inode scstore.Inode
@@ -61,7 +61,8 @@ func (st *state) placeCD(ctx context.Context, image scstore.VolumeID, of meta.Pl
 		has.Sites = nil // they have no data, and were not asked to
 	}
 	more := slices.DeleteFunc(slices.Clone(of.Sites), func(site meta.SiteID) bool {
-		return slices.Contains(has.Sites, site) || st.Placer.CheckSites(image, inode.Group, name, []meta.SiteID{site}) != nil
+		unneeded := slices.Contains(has.Sites, site) || of.ModeAt(site) == meta.ModeLazy
+		return unneeded || st.Placer.CheckSites(image, inode.Group, name, []meta.SiteID{site}) != nil
 	})
 	if len(more) == 0 {
 		return nil

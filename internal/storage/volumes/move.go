@@ -97,7 +97,7 @@ func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(d
 	}
 	m.Logger.Info("volume moved", "volume", p.Name, "volume_id", p.ID, "to", hosts.Name(to), "pause", r.Pause, "missing_bytes", r.MissingBytes)
 	m.Protection.Planner.KeepFormer(ctx, p.ID, p.group, m.Here)
-	if f.policy.Mode == meta.ModeSync || replica.IsRelayed(m.Replicas, p.ID) {
+	if f.policy.Waits() || replica.IsRelayed(m.Replicas, p.ID) {
 		if err := m.Replicas.AwaitArrival(ctx, p.ID); err != nil {
 			return api.MoveReport{}, err
 		}

@@ -23,6 +23,11 @@ import (
 
 // Promote makes another host the owner of a volume without the old owner. The volumes of a VM are promoted together.
 func (m *Mover) Promote(ctx context.Context, name string, req api.Promote) (api.PromoteReport, error) {
+	return m.PromoteWithout(ctx, name, req, nil)
+}
+
+// PromoteWithout is Promote for a caller that has just found some hosts silent. It does not wait for them again.
+func (m *Mover) PromoteWithout(ctx context.Context, name string, req api.Promote, silent []meta.HostID) (api.PromoteReport, error) {
 	ctx, err := m.names.Ready(ctx, name)
 	if err != nil {
 		return api.PromoteReport{}, fmt.Errorf("promote %q: %w", name, err)
@@ -36,7 +41,7 @@ func (m *Mover) Promote(ctx context.Context, name string, req api.Promote) (api.
 	if err != nil {
 		return api.PromoteReport{}, err
 	}
-	out, err := (&promotion{Mover: m, named: p, req: req}).run(ctx)
+	out, err := (&promotion{Mover: m, named: p, req: req, silent: silent}).run(ctx)
 	if err != nil {
 		return api.PromoteReport{}, fmt.Errorf("promote %q: %w", name, err)
 	}
@@ -50,10 +55,11 @@ func (m *Mover) Promote(ctx context.Context, name string, req api.Promote) (api.
 // brings the rest to the host that has the first ones.
 type promotion struct {
 	*Mover
-	named place
-	req   api.Promote
-	hosts cluster.Hosts
-	parts []*promoted // the named one first
+	named  place
+	req    api.Promote
+	hosts  cluster.Hosts
+	silent []meta.HostID
+	parts  []*promoted // the named one first
 }
 
 // promoted is one volume of a promotion.
@@ -83,8 +89,13 @@ func (p *promotion) run(ctx context.Context) (out api.PromoteReport, err error) 
 		job.NoReturn(ctx)
 		ctx = retry.Anew(ctx) // the rest is completed, whether the client waits or not
 	}
-	if err := each(lost, func(part *promoted) error { return p.promote(ctx, part, to) }); err != nil {
-		return out, err
+	// Whether the volumes with a copy in sync continue from that depends on the others, so these must not have changed yet (core.Choose).
+	inSync := slices.DeleteFunc(slices.Clone(lost), func(part *promoted) bool { return !part.report.InSync })
+	others := slices.DeleteFunc(slices.Clone(lost), func(part *promoted) bool { return part.report.InSync })
+	for _, parts := range [][]*promoted{inSync, others} {
+		if err := each(parts, func(part *promoted) error { return p.promote(ctx, part, to) }); err != nil {
+			return out, err
+		}
 	}
 	out = promoteReport(p.parts[0], p.hosts)
 	for _, part := range lost {
@@ -140,7 +151,7 @@ func (p *promotion) assess(ctx context.Context) (err error) {
 		}); err != nil {
 			return err
 		}
-		part.report, err = p.Replicas.Promote(ctx, part.id, "", replica.PromoteOptions{DryRun: true})
+		part.report, err = p.Replicas.Promote(ctx, part.id, "", replica.PromoteOptions{DryRun: true, Lost: p.silent})
 		if errors.Is(err, scstore.ErrBusy) && part.report.Owner != "" && part.report.Reachable == nil { // it ended at the question to the owner
 			part.alive = err
 			return nil
@@ -226,7 +237,8 @@ func (p *promotion) promote(ctx context.Context, part *promoted, to meta.HostID)
 	if p.req.DryRun && part.report.To == to {
 		return nil
 	}
-	part.report, err = p.Replicas.Promote(ctx, part.id, to, replica.PromoteOptions{DryRun: p.req.DryRun, LoseEverything: p.req.LoseEverything})
+	options := replica.PromoteOptions{DryRun: p.req.DryRun, LoseEverything: p.req.LoseEverything, Lost: p.silent}
+	part.report, err = p.Replicas.Promote(ctx, part.id, to, options)
 	if err != nil || p.req.DryRun {
 		return p.about(part, err)
 	}
@@ -240,11 +252,19 @@ func (p *promotion) promote(ctx context.Context, part *promoted, to meta.HostID)
 	return nil
 }
 
-// degradedDespiteNever reports whether a site other than the owner's is out of an in-sync set that none should leave.
+// degradedDespiteNever reports whether another site, or every local copy, is out of an in-sync set that none should leave.
 func degradedDespiteNever(s *meta.State, id scstore.VolumeID, owner meta.SiteID) bool {
 	placement, inSync := s.PlacementOf(id)
-	outside := func(site meta.SiteID) bool { return site != owner && !slices.Contains(inSync, site) }
-	return placement.Mode == meta.ModeSync && s.ProtectionOf(id).DegradeMs == 0 && slices.ContainsFunc(placement.Sites, outside)
+	outside := func(site meta.SiteID) bool {
+		if placement.ModeAt(site) != meta.ModeSync {
+			return false
+		}
+		if site == owner {
+			return placement.Local > 1 && !slices.ContainsFunc(s.Replicas(id), func(r meta.Replica) bool { return r.Synced })
+		}
+		return !slices.Contains(inSync, site)
+	}
+	return s.ProtectionOf(id).DegradeMs == 0 && slices.ContainsFunc(placement.Sites, outside)
 }
 
 // promoteReport converts a report.

@@ -23,7 +23,13 @@ func protectionOf(s *meta.State, id scstore.VolumeID, hosts cluster.Hosts, stand
 	for _, site := range inSync {
 		out.InSync = append(out.InSync, string(site))
 	}
-	if placement.Mode == meta.ModeSync && p.InSyncSinceMs != 0 {
+	for _, r := range s.Replicas(id) {
+		if r.Synced {
+			out.InSyncHosts = append(out.InSyncHosts, hosts.Place(r.Disk))
+		}
+	}
+	slices.Sort(out.InSyncHosts)
+	if placement.Waits() && p.InSyncSinceMs != 0 {
 		out.Since = new(time.UnixMilli(p.InSyncSinceMs).UTC())
 	}
 	return out
@@ -52,8 +58,10 @@ func takeoverOf(s *meta.State, id scstore.VolumeID, hosts cluster.Hosts) *api.Ta
 // degraded reports a site of a sync placement for which flushes do not wait.
 func degraded(s *meta.State, e entry) []problem.Problem {
 	p, inSync := s.PlacementOf(e.ID)
-	out := slices.DeleteFunc(p.Sites, func(site meta.SiteID) bool { return slices.Contains(inSync, site) })
-	if p.Mode != meta.ModeSync || len(out) == 0 {
+	out := slices.DeleteFunc(slices.Clone(p.Sites), func(site meta.SiteID) bool {
+		return p.ModeAt(site) != meta.ModeSync || slices.Contains(inSync, site)
+	})
+	if len(out) == 0 {
 		return nil
 	}
 	return []problem.Problem{problem.OutOfSync.Of(e.Name, problem.Values{"site": string(out[0])})}

@@ -92,6 +92,8 @@ func (gs *Groups) Regroup(ctx context.Context, id scstore.VolumeID, from, to met
 func levelToImport(s *meta.State, id scstore.VolumeID) meta.Level {
 	placement, _ := s.PlacementOf(id)
 	switch {
+	case s.Level() >= meta.LevelHosts && (placement.CountsHosts() || s.DisplacedFrom(id) != ""):
+		return meta.LevelHosts
 	case s.Level() >= meta.LevelStreams && (placement.Mode == meta.ModeSync || slices.ContainsFunc(s.Grants(id), meta.Grant.Adopted)):
 		return meta.LevelStreams // its copies may have flushes that only a successor of that level would adopt
 	case s.Level() >= meta.LevelTies: // the times of its placement go along

@@ -23,7 +23,8 @@ const defaultTokenValid = time.Hour
 
 // NewSite returns the command "scstore site" with its subcommands.
 func NewSite(e *cli.Env) *cobra.Command {
-	return cli.Group("site", "manage sites, the failure domains of the cluster", newSiteList(e), newSiteRemove(e))
+	return cli.Group("site", "manage sites, the failure domains of the cluster",
+		newSiteList(e), newSiteFailover(e), newSiteFailback(e), newSiteRemove(e))
 }
 
 func newSiteList(e *cli.Env) *cobra.Command {
@@ -115,6 +116,11 @@ func printFigures(w io.Writer, hosts []api.Peer) {
 			show.Size(h.MemoryBytes), show.Size(h.VMMemoryBytes), show.Size(h.FreeBytes+h.ReclaimableBytes),
 			show.Price(h.PricePerHour), taken, versionOf(h, hosts))
 		header = ""
+	}
+	for _, h := range hosts {
+		if h.Figures != nil && h.Rebuilds != nil {
+			fmt.Fprintf(w, "rebuild at %s/%s: %s\n", h.Site, h.Name, show.Rebuilds(h.Rebuilds))
+		}
 	}
 }
 

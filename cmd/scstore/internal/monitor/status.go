@@ -163,6 +163,9 @@ func printStatus(w io.Writer, s api.Status) {
 	for _, l := range s.Lacking {
 		line("no space", "the copy of %s takes %s: free %s for it", l.Volume, show.Size(l.NeedsBytes), show.Size(l.LacksBytes))
 	}
+	if s.Rebuilds != nil {
+		line("rebuild", "%s", show.Rebuilds(s.Rebuilds))
+	}
 	if s.Store.Recovery != "" {
 		line("last start", "%s", s.Store.Recovery)
 	}

@@ -21,12 +21,19 @@ func NewPlacement(e *cli.Env) *cobra.Command {
 		newPlacementSet(e), newPlacementGet(e), newPlacementList(e), newPlacementUnset(e))
 }
 
-const placementSetHelp = `Choose the sites that keep copies of a volume. Either list the sites with --replicas, or
-give the total number of copies, including the owner's, with --copies. The command returns
-once the placement is recorded, and the data are copied in the background. scstore placement
-get shows the progress.
+const placementSetHelp = `Choose where the copies of a volume are kept. Either list the sites with --replicas, or
+give the total number of copies, including the owner's, with --copies. These go to different
+sites as far as there are any, and then to further hosts. The command returns once the
+placement is recorded, and the data are copied in the background. scstore placement get
+shows the progress.
 
---mode selects how the copies are updated:
+--local-copies counts the hosts at the owner's site that have the volume, including the
+owner. Flushes wait for them, and they follow the volume to another site. For three copies
+in the room and one far away:
+
+  scstore placement set prod/ --local-copies 3 --replicas fra --failover auto
+
+--mode selects how the other copies are updated:
 
   async  the copy lags about a second behind the owner
   sync   a flush waits one round trip, until the copy has the data; a site that is down or
@@ -52,18 +59,23 @@ func newPlacementSet(e *cli.Env) *cobra.Command {
 	var degrade, lease, maxLoss time.Duration
 	dryRun := false
 	cmd := &cobra.Command{
-		Use:   "set (VOL | FOLDER/) (--replicas SITE,... | --copies N) [--mode async|sync|lazy] [--failover manual|auto]",
+		Use:   "set (VOL | FOLDER/) [--replicas SITE,... | --copies N] [--local-copies N] [--mode async|sync|lazy] [--failover manual|auto]",
 		Short: "choose the sites that keep copies of a volume, or of all volumes in a folder",
 		Long:  placementSetHelp,
 		Args:  cli.ExactArgs("VOL"),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			switch byNumber := cmd.Flags().Changed("copies"); {
-			case !byNumber && len(p.Sites) == 0:
-				return cli.UsageError(cmd, "--replicas SITE,... is needed, or --copies N")
+			switch byNumber, local := cmd.Flags().Changed("copies"), cmd.Flags().Changed("local-copies"); {
+			case !byNumber && !local && len(p.Sites) == 0:
+				return cli.UsageError(cmd, "--replicas SITE,... is needed, or --copies N, or --local-copies N")
+			case local && p.LocalCopies < 1:
+				return cli.UsageError(cmd, "--local-copies counts the owner's copy too, so it is at least 1")
 			case byNumber && len(p.Sites) > 0:
 				return cli.UsageError(cmd, "--replicas and --copies exclude each other")
 			case byNumber && p.CopyCount < 1:
 				return cli.UsageError(cmd, "--copies counts the owner's copy too, so it is at least 1")
+			}
+			if p.LocalCopies > 0 && !cmd.Flags().Changed("mode") {
+				p.Mode = "" // The host knows whether there is another site that a mode could describe.
 			}
 			for i, site := range p.Sites {
 				p.Sites[i] = strings.TrimSpace(site)
@@ -88,13 +100,14 @@ func newPlacementSet(e *cli.Env) *cobra.Command {
 			})
 		},
 	}
-	cmd.Flags().IntVar(&p.CopyCount, "copies", 0, "number of sites with a copy, including the owner's; scstore chooses the sites")
+	cmd.Flags().IntVar(&p.CopyCount, "copies", 0, "number of copies, including the owner's; scstore chooses the sites")
+	cmd.Flags().IntVar(&p.LocalCopies, "local-copies", 0, "number of hosts at the owner's site with a copy, including the owner")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, dryRunHelp)
 	cmd.Flags().StringSliceVar(&p.Sites, "replicas", nil, "the sites that have copies, separated by commas")
 	cmd.Flags().StringVar(&p.Mode, "mode", "async", "replication mode: async, sync or lazy")
 	cmd.Flags().StringVar(&p.Failover, "failover", "manual", "how a lost owner is replaced: manual or auto")
 	cmd.Flags().Var(flags.OrNever(&degrade), "degrade-after",
-		"with --mode sync: how long a flush waits before it skips a slow site, or never (default 5s)")
+		"with --mode sync or --local-copies: how long a flush waits before it skips a slow copy, or never (default 5s)")
 	flags.DurationVar(cmd.Flags(), &lease, "lease",
 		"with --failover auto: how long an owner may be unreachable before it is replaced (default 20s)")
 	flags.DurationVar(cmd.Flags(), &maxLoss, "max-loss",
@@ -136,22 +149,17 @@ func placementText(p api.Placement) string {
 	if from == "" && p.Inherited { // from a default that was removed
 		from = "; inherited"
 	}
-	where := "copies at " + strings.Join(p.Sites, ", ")
-	switch {
-	case len(p.Sites) == 0 && p.CopyCount < 2:
+	if len(p.Sites) == 0 && p.CopyCount < 2 && p.LocalCopies < 2 {
 		return "no copies except the owner's" + from
-	case len(p.Sites) == 0:
-		where = fmt.Sprint(p.CopyCount, " copies")
-	case p.FormerSite != "":
-		where += " and at its former site " + p.FormerSite
 	}
-	if len(p.Sites) > 0 && p.CopyCount > 0 {
-		where = fmt.Sprintf("%d copies including the owner's, placed %s", p.CopyCount, strings.TrimPrefix(where, "copies "))
+	var parts []string
+	if p.LocalCopies > 0 {
+		parts = append(parts, show.Counted(p.LocalCopies, "local copy", "local copies")+" including the owner's")
 	}
-	if len(p.LeavingSites) > 0 {
-		where += " (and at " + strings.Join(p.LeavingSites, ", ") + " until those are complete)"
+	if len(p.Sites) > 0 || p.CopyCount > 0 {
+		parts = append(parts, sitesText(p), p.Mode)
 	}
-	parts := []string{where, p.Mode, "failover " + p.Failover}
+	parts = append(parts, "failover "+p.Failover)
 	if p.DegradeAfterMs == api.Never {
 		parts = append(parts, "never degrades")
 	}
@@ -164,6 +172,24 @@ func placementText(p api.Placement) string {
 		}
 	}
 	return strings.Join(parts, ", ") + from
+}
+
+// sitesText says at which sites a policy keeps its copies.
+func sitesText(p api.Placement) string {
+	where := "copies at " + strings.Join(p.Sites, ", ")
+	switch {
+	case len(p.Sites) == 0:
+		where = fmt.Sprint(p.CopyCount, " copies")
+	case p.FormerSite != "":
+		where += " and at its former site " + p.FormerSite
+	}
+	if len(p.Sites) > 0 && p.CopyCount > 0 {
+		where = fmt.Sprintf("%d copies including the owner's, placed %s", p.CopyCount, strings.TrimPrefix(where, "copies "))
+	}
+	if len(p.LeavingSites) > 0 {
+		where += " (and at " + strings.Join(p.LeavingSites, ", ") + " until those are complete)"
+	}
+	return where
 }
 
 const dryRunHelp = "show the resulting placement, or for a folder how many volumes would change, and change nothing"

@@ -54,6 +54,12 @@ drill until a later one passes. To run drills on a schedule, use scstore history
 			return err
 		}
 		show.Warnings(e, out.Warnings)
+		for _, lost := range out.IfLost {
+			if host, site := lost.Host, lost.Site; host.Text != site.Text {
+				e.Message("%s, if host %s is lost: %s", host.Name, host.Lost, host.Text)
+				e.Message("%s, if site %s is lost: %s", site.Name, site.Lost, site.Text)
+			}
+		}
 		if err := e.Print(out, func(w io.Writer) {
 			for _, v := range out.Verdicts {
 				fmt.Fprintf(w, "%s\t%s\n", v.VM, show.Drill(v))

@@ -112,6 +112,9 @@ func printProtection(line func(key, format string, args ...any), p *api.Protecti
 		if len(p.InSync) > 0 {
 			sites = strings.Join(p.InSync, ", ")
 		}
+		if len(p.InSyncHosts) > 0 {
+			sites += " (flushes wait for " + strings.Join(p.InSyncHosts, ", ") + ")"
+		}
 		line("in sync", "%s, since %s", sites, p.Since.Local().Format(time.RFC3339))
 	}
 	if t := p.Takeover; t != nil {

@@ -108,11 +108,11 @@ export async function beginJob(to, body) {
   throw new Error('the host has ended the connection');
 }
 
-// jobResult waits for the end of a job.
-export async function jobResult(id) {
+// jobResult waits for the end of a job. With evenIfFailed, it also returns the result of a job that has done only a part of its work.
+export async function jobResult(id, evenIfFailed) {
   for (;;) {
     const job = await call('GET', path`jobs/${id}`);
-    if (job.state === 'done') return job.result;
+    if (job.state === 'done' || (evenIfFailed && job.result)) return job.result;
     if (job.state !== 'running') throw failure(job.error ?? { message: `job ${id} is ${job.state}` });
     await new Promise((resume) => setTimeout(resume, 500));
   }

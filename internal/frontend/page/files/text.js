@@ -24,11 +24,12 @@ export const count = (n, noun) => `${n.toLocaleString('en')} ${noun}${n === 1 ? 
 export const moment = (at) => new Date(at).toLocaleString('sv').replace(' ', '\u00a0'); // 2026-01-31 12:00:00
 
 // placementText says where a placement of the API keeps copies.
-export function placementText({ sites, copy_count: number, former_site: former, mode, inherited }) {
+export function placementText({ sites, copy_count: number, local_copies: local, former_site: former, mode, inherited }) {
   const at = [sites?.length && `at ${sites.join(', ')}`, former && `at its former site ${former}`].filter(Boolean).join(' and ');
   const named = at && `${mode === 'lazy' ? 'lazy copies' : 'copies'} ${at}`;
-  const where = number > 1 ? `${number} copies, the owner's included${at && `, placed ${at}`}` : named || "no copies except the owner's";
-  return where + (inherited ? '; inherited from a folder' : '');
+  const where = number > 1 ? `${number} copies, the owner's included${at && `, placed ${at}`}` : named;
+  const all = [local > 1 && `${local} local copies, the owner's included`, where].filter(Boolean).join(', and ');
+  return (all || "no copies except the owner's") + (inherited ? '; inherited from a folder' : '');
 }
 
 // sentence turns a message of the API into a sentence. Only some first words are capitalized, because others may be names.

@@ -16,35 +16,51 @@ func (v *View) elsewhere(has func(m meta.Replica) bool) bool {
 }
 
 // PlacedWhole reports whether the placement wants a complete copy on this host, or a caller does. Of
-// each site that is the chosen disk. Another copy there goes on following while its host is transient,
-// if an earlier release has made it, and until the chosen one has all its writes.
+// each site these are the chosen disks, but none begins a copy while the one that it would replace may still return.
+// Another copy there goes on following while its host is transient, if an earlier release has made it, and until the
+// chosen ones have all its writes.
 func PlacedWhole(v *View, h *Here) bool {
 	switch {
 	case h.Asked:
 		return true
 	case len(v.Choices) == 0, v.Expendable && len(h.Holds) == 0:
 		return false
-	case v.Choices[0] == v.Disk:
-		return true
+	case v.isKeeper():
+		return len(h.Holds) > 0 || v.Owns() || slices.Index(v.Choices, v.Disk)+v.Resting <= v.ExtraKeepers
 	case len(h.Holds) == 0:
 		return false
 	}
 	mine, _ := v.Mine()
-	return mine.Synced || v.Transient || !h.OnePerSite || h.leads(v, v.Choices[0])
+	return mine.Synced || v.Transient || !h.OnePerSite || slices.ContainsFunc(v.Keepers(), func(d meta.DiskID) bool { return h.leads(v, d) })
+}
+
+// KeepsPlace reports whether the copy of a host that is away is worth waiting for, instead of being replaced at once. It is not if flushes
+// are blocked until then, or if the volume was taken from that host and this site has no other copy to spare.
+func (v *View) KeepsPlace(away meta.Replica) bool {
+	if away.Site != v.Site || away.Disk == v.Disk || away.Disk == v.Tenure.Holder || away.Transient || len(away.Holds) == 0 {
+		return false
+	}
+	hasStandIn := slices.ContainsFunc(v.Replicas, func(m meta.Replica) bool { return m.Site == v.Site && m.Synced && !m.Away })
+	blocksFlushes := away.Synced && v.Protection.DegradeMs == 0 && !hasStandIn
+	wasOwner := slices.ContainsFunc(v.Forks, func(f meta.Fork) bool { return f.Waiting && f.Owner == away.Disk })
+	return !blocksFlushes && (!wasOwner || v.Placement.CountsHosts())
 }
 
 // Dispensable reports whether this host can give its copy up without making a loss worse that may have happened
 // already. The log says who has the head, and not whether that host is still there. So one of them has to answer.
-// A copy that a placement wants at this site also stays until another host, which answers, has taken its part.
+// A copy that a placement wants at this site also stays until another host, which answers, has taken its part. A copy at a site
+// that the volume has left stays until the new site has a local one.
 func (v *View) Dispensable(hears func(meta.DiskID) bool) bool {
 	other := func(d meta.DiskID) bool { return d != v.Disk && hears(d) }
 	if v.Record.Head != (scstore.Position{}) && !slices.ContainsFunc(v.CompleteHolders(v.Record.Head), other) {
 		return false
 	}
-	if len(v.Choices) == 0 || v.Transient {
+	if v.Transient {
 		return true
 	}
-	return other(v.Choices[0]) && (v.Choices[0] != v.Tenure.Holder || len(v.Placement.Sites) > 1)
+	ownerIsEnough := v.Placement.CopiesAt(v.Site, v.Site) == 0
+	cannotReplace := func(d meta.DiskID) bool { return !other(d) || d == v.Tenure.Holder && !ownerIsEnough }
+	return !slices.ContainsFunc(v.Keepers(), cannotReplace) && !slices.ContainsFunc(v.Unfilled, hears)
 }
 
 // leads reports whether this host has a newer position than the log knows of another disk. Pushed
@@ -61,8 +77,7 @@ func (h *Here) leads(v *View, other meta.DiskID) bool {
 
 // PlacedLazily reports whether the placement wants a lazy copy on this host.
 func PlacedLazily(v *View, h *Here) bool {
-	p := v.Placement
-	if !v.Live || p.Mode != meta.ModeLazy || !slices.Contains(p.Sites, v.Site) || v.Owns() || h.Asked {
+	if !v.Live || !v.lazyHere() || v.Owns() || h.Asked {
 		return false
 	}
 	return len(h.Holds) > 0 || len(h.Marks) > 1 || !v.elsewhere(func(m meta.Replica) bool { return NewestOf(m) != scstore.Position{} })
@@ -198,7 +213,7 @@ func (v *View) neighbourFetches(root meta.Root) bool {
 // one, because it is further. Of two that are equally far, the chosen one goes first. So no two hosts wait for each other.
 func neighbourFor(v *View, h *Here, to scstore.Position) meta.DiskID {
 	shown := h.Newest(v)
-	if len(v.Choices) == 0 || v.Placement.Mode == meta.ModeSync && shown != (scstore.Position{}) { // flushes must not wait for a detour
+	if len(v.Choices) == 0 || v.SyncHere() && shown != (scstore.Position{}) { // flushes must not wait for a detour
 		return ""
 	}
 	var best meta.Replica
@@ -213,6 +228,20 @@ func neighbourFor(v *View, h *Here, to scstore.Position) meta.DiskID {
 		}
 	}
 	return best.Disk
+}
+
+// awaitsSite reports whether one of several copies at a site leaves it to another host there to bring a position over the WAN. That host
+// is the owner while it lacks blocks, and otherwise the first keeper until the site has anything.
+func awaitsSite(v *View, h *Here, to scstore.Position) bool {
+	if !v.Placement.CountsHosts() || h.Asked || len(h.Bases) > 0 || len(v.Choices) == 0 || v.IsMember() {
+		return false
+	}
+	neighbours := slices.DeleteFunc(slices.Clone(v.Replicas), func(m meta.Replica) bool { return m.Site != v.Site || !h.hears(m.Disk) })
+	if slices.ContainsFunc(neighbours, func(m meta.Replica) bool { return m.Disk == v.Tenure.Holder }) {
+		return len(v.Tethers) > 0 && !slices.ContainsFunc(neighbours, func(m meta.Replica) bool { return holds(m, to) })
+	}
+	isEmpty := !slices.ContainsFunc(neighbours, func(m meta.Replica) bool { return len(m.Holds) > 0 })
+	return isEmpty && v.Choices[0] != v.Disk && h.hears(v.Choices[0])
 }
 
 // NextMap is NextCopy for a lazy copy. It returns the oldest position, newer than the copy, that is

@@ -132,7 +132,7 @@ type Duty struct {
 func DutyOf(v *View, f *Facts, last Renewal, now time.Duration) (d Duty) {
 	p, owns := v.Protection, v.Owns() && v.Tenure.Fence == f.Fence
 	until := last.At + Hold(p)
-	d.Waits = v.Placement.Mode == meta.ModeSync
+	d.Waits = v.Placement.Waits()
 	d.Leased = p.LeaseMs > 0 && (p.AcceptedMs > 0 || f.Leased || last.N > 0 && until > now) // it does not begin with a stall
 	if !v.Current() {
 		d.Waits, d.Leased = d.Waits || f.Waits, d.Leased || f.Leased

@@ -24,11 +24,14 @@ type Choice struct {
 func (c *Choice) Settled() bool { return c.Moment || c.At.Compare(c.Told) >= 0 }
 
 // Choose returns the newest position of a volume that one of the reachable disks has completely, by
-// the log. For a VM whose volumes are sealed together it is that of their newest moment, if there is one. told
-// lists the positions in the replies of these hosts.
+// the log. For a VM whose volumes are sealed together it is that of their newest moment, if there is one, unless each volume has
+// a member of its in-sync set among these disks. told lists the positions in the replies of these hosts.
 func Choose(st *meta.State, id scstore.VolumeID, reachable []meta.DiskID, told []scstore.Position) (c Choice) {
 	c.Record, _ = st.Get(id)
-	if c.At, c.Moment = inMoment(st, id, reachable); c.Moment {
+	if !allInSync(st, id, reachable) {
+		c.At, c.Moment = inMoment(st, id, reachable)
+	}
+	if c.Moment {
 		c.Disks = slices.DeleteFunc(st.CompleteHolders(id, c.At), func(d meta.DiskID) bool { return !slices.Contains(reachable, d) })
 	} else if list := st.PromoteCandidates(id, reachable); len(list) > 0 {
 		c.At, c.Disks = list[0].Position, list[0].Disks
@@ -42,6 +45,16 @@ func Choose(st *meta.State, id scstore.VolumeID, reachable []meta.DiskID, told [
 		}
 	}
 	return c
+}
+
+// allInSync reports whether a volume, and each other one of its VM that still needs a promote, has a member among some disks. If only some
+// have one, the VM is whole only at a moment. Those with members have to be promoted first, or they would see none of the others.
+func allInSync(st *meta.State, id scstore.VolumeID, reachable []meta.DiskID) bool {
+	owner := lastOwner(st, id)
+	return !slices.ContainsFunc(st.Together(id), func(other scstore.VolumeID) bool {
+		isMember := func(r meta.Replica) bool { return r.Synced && slices.Contains(reachable, r.Disk) }
+		return lastOwner(st, other) == owner && !slices.ContainsFunc(st.Replicas(other), isMember)
+	})
 }
 
 // inMoment returns the position of a volume in the newest moment of its VM that one of the reachable disks has, and in

@@ -128,7 +128,7 @@ func (r *Retention) chooseForm(v *View, h *Here, pressure Pressure) {
 }
 
 // lazyHere reports whether the placement is lazy and names this host's site.
-func (v *View) lazyHere() bool { return v.Placement.Mode == meta.ModeLazy && v.Follows(v.Site) }
+func (v *View) lazyHere() bool { return v.Placement.ModeAt(v.Site) == meta.ModeLazy }
 
 // requested reports whether something other than a placement needs the copy.
 func requested(v *View, h *Here) bool {
@@ -156,7 +156,9 @@ func (r *Retention) chooseNext(v *View, h *Here) {
 		r.Next = NextMap(v, h)
 		r.Unpin = MapUnpins(v, h, r.Next)
 	case !r.Lazy:
-		r.Next, r.Unpin = NextCopy(v, h, h.Bases, h.WaitsForSpace)
+		if r.Next, r.Unpin = NextCopy(v, h, h.Bases, h.WaitsForSpace); awaitsSite(v, h, r.Next) {
+			r.Next = scstore.Position{}
+		}
 		r.Neighbour = neighbourFor(v, h, r.Next)
 	}
 }
@@ -240,8 +242,9 @@ func (r *Retention) revoke(v *View, h *Here, k Keep) {
 	rooted := slices.ContainsFunc(v.Roots, func(root meta.Root) bool {
 		return root.Position == k.At && (root.Kind == meta.RootMap || root.Kind == meta.RootMoment)
 	})
-	// Such a report also takes sites that lack the head out of the in-sync set.
-	if rooted && !needed && h.Has(k.At) && len(v.InSync) == 0 && !slices.Contains(r.Revoke, k.At) {
+	// Such a report also takes this host, and sites that lack the head, out of the in-sync set.
+	harmless := len(v.InSync) == 0 || v.Owns() && v.Placement.Local > 1 && v.Placement.Mode != meta.ModeSync && len(v.Tethers) == 0
+	if rooted && !needed && h.Has(k.At) && harmless && !slices.Contains(r.Revoke, k.At) {
 		r.Revoke = append(r.Revoke, k.At)
 	}
 }

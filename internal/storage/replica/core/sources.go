@@ -130,6 +130,29 @@ func RepairSources(v *View, read scstore.Position, told Confirmed, rtt func(meta
 	return list
 }
 
+// CountReliable returns how many hosts have a complete copy, and can be relied on.
+func (v *View) CountReliable() (n int) {
+	for _, m := range v.Replicas {
+		if len(m.Holds) > 0 && !m.Unreliable {
+			n++
+		}
+	}
+	return n
+}
+
+// NewestDistant is NewestElsewhere without the local copies, if the placement also has distant ones. Local copies would hide their lag.
+func (v *View) NewestDistant() (at scstore.Position) {
+	if p := v.Placement; p.Local < 2 || len(p.Sites) < 2 || p.Mode == meta.ModeLazy {
+		return v.NewestElsewhere()
+	}
+	for _, m := range v.Replicas {
+		if m.Site != v.Site && m.Complete.Compare(at) > 0 {
+			at = m.Complete
+		}
+	}
+	return at
+}
+
 // NewestElsewhere returns the newest position that another disk has completely, or zero.
 func (v *View) NewestElsewhere() (at scstore.Position) {
 	for _, m := range v.Replicas {

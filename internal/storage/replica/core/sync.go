@@ -1,6 +1,7 @@
 package core
 
 import (
+	"cmp"
 	"slices"
 
 	"scstore"
@@ -10,13 +11,19 @@ import (
 // MirrorsSource reports whether the target of a hand-off still follows the source like any other copy. In mode sync it
 // must, until RELEASE has come: the source waits for its last flushes before it sends that, and these wait for the target.
 func MirrorsSource(v *View, h *Here) bool {
-	return h.Role == Target && !h.Landed && v.Placement.Mode == meta.ModeSync && !v.Owns() && PlacedWhole(v, h)
+	return h.Role == Target && !h.Landed && v.SyncHere() && !v.Owns() && PlacedWhole(v, h)
+}
+
+// SyncHere reports whether flushes should wait for the copies at this host's site. A host at a site outside a sync placement counts too,
+// because it may be the target of a move.
+func (v *View) SyncHere() bool {
+	return cmp.Or(v.Placement.ModeAt(v.Site), v.Placement.Mode) == meta.ModeSync
 }
 
 // Outside returns the sites of a sync placement that are not in the in-sync set.
 func (v *View) Outside() []meta.SiteID {
 	return slices.DeleteFunc(slices.Clone(v.Placement.Sites), func(site meta.SiteID) bool {
-		return v.Placement.Mode != meta.ModeSync || slices.Contains(v.InSync, site)
+		return v.Placement.ModeAt(site) != meta.ModeSync || slices.Contains(v.InSync, site)
 	})
 }
 

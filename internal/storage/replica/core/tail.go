@@ -58,14 +58,14 @@ func AdoptedTail(v *View, h *Here) scstore.Position {
 // result of [Adoptable] for each host that has answered.
 //
 // Each member has every flush, so any one will do, and a successor that is a member needs no other host. Without a member, the newest
-// tail is the best that is left, unless that would part the volume from the other disks of its VM.
+// tail is the best that is left. No tail follows a moment, because it would part the volume from the other disks of its VM.
 func Adoption(v *View, chosen Choice, tails map[meta.DiskID]scstore.Position, successor meta.DiskID) meta.DiskID {
 	at := chosen.At
 	answered := slices.DeleteFunc(slices.Clone(v.Replicas), func(r meta.Replica) bool {
 		_, has := tails[r.Disk]
 		return !has
 	})
-	if len(answered) == 0 || at == (scstore.Position{}) {
+	if len(answered) == 0 || at == (scstore.Position{}) || chosen.Moment {
 		return ""
 	}
 	best := slices.MinFunc(answered, func(a, b meta.Replica) int {
@@ -76,7 +76,7 @@ func Adoption(v *View, chosen Choice, tails map[meta.DiskID]scstore.Position, su
 			order.TrueFirst(slices.Contains(v.InSync, a.Site), slices.Contains(v.InSync, b.Site)),
 			order.TrueFirst(a.Disk == successor, b.Disk == successor))
 	})
-	if tails[best.Disk].Compare(at) < 0 || chosen.Moment && !best.Synced {
+	if tails[best.Disk].Compare(at) < 0 {
 		return ""
 	}
 	return best.Disk

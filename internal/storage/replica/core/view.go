@@ -47,9 +47,16 @@ type View struct {
 	Restoring   bool // the blocks of its tether are in a backup
 
 	Placement  meta.Placement
-	Choices    []meta.DiskID // for the complete copy at this site, the chosen one first; none if it should have none
+	Choices    []meta.DiskID // for the complete copies at this site, the chosen ones first; none if it should have none
 	SingleCopy bool          // the placement asks for no copy besides that of the owner
 	InSync     []meta.SiteID
+
+	ExtraKeepers int // So many of Choices keep a copy besides the first.
+	// Resting is the number of copies at this site whose hosts are away, and still have time to return. Only the host can set it.
+	Resting int
+	// Unfilled has the choices for the local copies at the owner's site, if that is another site and none of them is in sync yet.
+	Unfilled []meta.DiskID
+
 	Protection meta.Protection
 	Promises   bool               // the group has meta.LevelPromises
 	Streams    bool               // the group has meta.LevelStreams
@@ -86,17 +93,33 @@ func ViewOf(st *meta.State, self Self, id scstore.VolumeID) View {
 	v.Uncredited = v.AtMoment && slices.ContainsFunc(v.Replicas, func(r meta.Replica) bool { return uncredited(st, v.Together, r) })
 	v.Start, v.Expendable, v.Restoring = v.StartOf(v.Tenure.Fence), st.Past().Expendable(id), st.Past().Restoring(id)
 	_, v.BaseHere = st.Get(v.Record.Base)
-	placed := slices.Contains(v.Placement.Sites, self.Site)
-	if placed && v.Placement.Mode != meta.ModeLazy {
-		v.Choices = st.SiteChoices(id, self.Site)
-		if st.KeptTwice(id) && len(v.Choices) > 1 && v.Choices[1] == self.Disk && !st.IsTransient(self.Disk) {
-			v.Choices[0], v.Choices[1] = v.Choices[1], v.Choices[0]
-		}
-	}
-	if _, held := v.Mine(); held && v.Live && (!placed || len(v.Choices) > 0 && v.Choices[0] != v.Disk) {
-		v.Releasable = st.MayRelease(id, self.Disk)
-	}
+	v.readChoices(st)
 	return v
+}
+
+// readChoices finds out which hosts should have copies, as far as this one has to know.
+func (v *View) readChoices(st *meta.State) {
+	mode := v.Placement.ModeAt(v.Site)
+	if mode != 0 && mode != meta.ModeLazy {
+		v.Choices, v.ExtraKeepers = st.SiteChoices(v.ID, v.Site), st.CountKeepers(v.ID, v.Site)-1
+	}
+	if _, held := v.Mine(); !held || !v.Live || mode == meta.ModeLazy || v.isKeeper() {
+		return
+	}
+	v.Releasable = st.MayRelease(v.ID, v.Disk)
+	isLocalMember := func(r meta.Replica) bool { return r.Site == v.Placement.Home && r.Synced }
+	if p := v.Placement; p.Local > 1 && p.Home != v.Site && !slices.ContainsFunc(v.Replicas, isLocalMember) {
+		v.Unfilled = slices.DeleteFunc(st.SiteChoices(v.ID, p.Home), func(d meta.DiskID) bool { return d == v.Tenure.Holder })
+	}
+}
+
+// Keepers returns the hosts that should have the complete copies of this site.
+func (v *View) Keepers() []meta.DiskID { return v.Choices[:min(len(v.Choices), 1+v.ExtraKeepers)] }
+
+// isKeeper reports whether this host is one of those. A host that may be gone soon is one only if its site has no better one.
+func (v *View) isKeeper() bool {
+	rank := slices.Index(v.Keepers(), v.Disk)
+	return rank == 0 || rank > 0 && !v.Transient
 }
 
 // Current is Self.IsCurrent for the state of this view.
@@ -131,7 +154,7 @@ func uncredited(st *meta.State, together []scstore.VolumeID, at meta.Replica) bo
 		record, _ := st.Get(id)
 		placement, _ := st.PlacementOf(id)
 		hasHead := func(r meta.Replica) bool { return r.Disk == at.Disk && r.Complete == record.Head }
-		return at.Disk == record.Holder || !slices.Contains(placement.Sites, at.Site) || !slices.ContainsFunc(st.Replicas(id), hasHead)
+		return at.Disk == record.Holder || placement.ModeAt(at.Site) != meta.ModeAsync || !slices.ContainsFunc(st.Replicas(id), hasHead)
 	})
 }
 

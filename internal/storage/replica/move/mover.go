@@ -176,6 +176,8 @@ type Options struct {
 	TakenOver func(context.Context, scstore.VolumeID, meta.GroupID) // is told of a takeover by this host
 	// RenewedWithin reports whether a host with a copy has renewed its session lately.
 	RenewedWithin func(meta.GroupID, meta.DiskID, time.Duration) bool
+	// Hears reports whether packets of a host arrive.
+	Hears func(meta.DiskID) bool
 	// Successors ranks those of some hosts that may take a volume over: see verdict.Subject.
 	Successors func(ctx context.Context, id scstore.VolumeID, g meta.GroupID, holders []meta.DiskID) []verdict.Successor
 }

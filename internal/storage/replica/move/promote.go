@@ -1,6 +1,7 @@
 package move
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,6 +12,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/order"
 	"scstore/internal/base/retry"
 	"scstore/internal/storage/replica/core"
 	"scstore/internal/storage/replica/message"
@@ -28,6 +30,10 @@ const (
 type PromoteOptions struct {
 	DryRun         bool // ask the hosts, and change nothing
 	LoseEverything bool // if no reachable host has a copy, begin again: empty, or as the base
+
+	// Lost are hosts that the caller has just found silent. They are not asked unless their packets arrive again, so that each of many
+	// promotes does not wait for them anew.
+	Lost []meta.DiskID
 }
 
 // PromoteReport describes the result of a promote, or the expected one of a dry run.
@@ -51,6 +57,8 @@ type PromoteReport struct {
 	// SilentMembers are the hosts of the in-sync set, if none of them has replied. They may have flushed writes that are left out.
 	SilentMembers []meta.DiskID
 
+	// InSync says that a member of the in-sync set has replied.
+	InSync bool
 	// Unconfirmed says that To is the owner, but has not reported in time that it serves the volume.
 	Unconfirmed bool
 }
@@ -194,7 +202,7 @@ func (p *promotion) sources() []meta.DiskID {
 
 // read finds the owner, with a linearizable read.
 func (p *promotion) read(ctx context.Context) error {
-	for _, g := range p.m.o.Groups {
+	for _, g := range p.likelyGroupsFirst() {
 		var v core.View
 		if err := p.m.o.Log.Read(ctx, g, func(st *meta.State) { v = core.ViewOf(st, p.m.o.Self, p.id) }); err != nil {
 			return err
@@ -204,6 +212,25 @@ func (p *promotion) read(ctx context.Context) error {
 		}
 	}
 	return scstore.ErrNotFound
+}
+
+// likelyGroupsFirst returns the groups, beginning with the one that has the volume as far as this host knows. Each read of another one would
+// cost a round trip.
+func (p *promotion) likelyGroupsFirst() []meta.GroupID {
+	groups := slices.Clone(p.m.o.Groups)
+	for i, g := range groups {
+		known := false
+		if p.m.o.Log.View(g, func(st *meta.State) { _, known = st.Get(p.id) }) == nil && known {
+			groups[0], groups[i] = g, groups[0]
+			break
+		}
+	}
+	return groups
+}
+
+// isLost reports whether a host is known not to answer.
+func (p *promotion) isLost(d meta.DiskID) bool {
+	return slices.Contains(p.o.Lost, d) && !p.m.o.Hears(d)
 }
 
 // learn takes the owner and the hosts to ask from the record.
@@ -276,7 +303,7 @@ func (p *promotion) checkTarget(to meta.DiskID) error {
 
 // tryOwner asks the owner whether it is there. If so, the promote ends. Errors: ErrBusy.
 func (p *promotion) tryOwner(ctx context.Context) error {
-	if p.begun || p.stuck {
+	if p.begun || p.stuck || p.isLost(p.owner) {
 		return nil
 	}
 	var err error
@@ -350,10 +377,10 @@ func (p *promotion) ask(ctx context.Context, revoked scstore.Fence) error {
 	if err != nil {
 		return err
 	}
-	others := p.others
-	if len(p.answers) > 0 {
-		others = slices.DeleteFunc(slices.Clone(others), func(d meta.DiskID) bool { _, ok := p.answers[d]; return !ok })
-	}
+	others := slices.DeleteFunc(slices.Clone(p.others), func(d meta.DiskID) bool {
+		_, hasAnswered := p.answers[d]
+		return len(p.answers) > 0 && !hasAnswered || p.isLost(d)
+	})
 	p.answers = map[meta.DiskID]message.Holds{p.m.o.Self.Disk: m}
 	ctx, cancel := context.WithTimeout(ctx, promotePatience)
 	defer cancel()
@@ -409,11 +436,12 @@ func (p *promotion) choose(ctx context.Context, to meta.DiskID, report *PromoteR
 	}
 	report.To, report.Position, report.Head = to, c.At, c.Record.Head
 	report.Anew = c.At == scstore.Position{}
-	if to == "" {
-		report.To = c.Disks[0]
-		if slices.Contains(c.Disks, p.m.o.Self.Disk) {
-			report.To = p.m.o.Self.Disk
-		}
+	members := core.AnsweringMembers(&p.view, p.tails)
+	if report.InSync = len(members) > 0; to == "" {
+		report.To = slices.MinFunc(c.Disks, func(a, b meta.DiskID) int {
+			inSyncFirst := order.TrueFirst(slices.Contains(members, a), slices.Contains(members, b))
+			return cmp.Or(inSyncFirst, order.TrueFirst(a == p.m.o.Self.Disk, b == p.m.o.Self.Disk))
+		})
 	}
 	report.Complete = slices.Contains(c.Disks, report.To)
 	p.lossOf(report)

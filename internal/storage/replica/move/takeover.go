@@ -12,6 +12,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/order"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster/verdict"
@@ -69,6 +70,7 @@ func (m *Mover) TakeOver(ctx context.Context, s Succession) error {
 	if err != nil {
 		return err
 	}
+	slices.SortStableFunc(open, func(a, b *takeover) int { return order.TrueFirst(a.report.InSync, b.report.InSync) }) // See core.Choose.
 	for _, t := range open {
 		t.report.To = got.Successor
 		t.adopt(&t.report, true)

@@ -4,7 +4,8 @@
 // in simulated worlds. stream_test.go and protocol_test.go show the usual cases as tables of events and actions.
 //
 // Owner.covers decides when a flush in mode sync may be answered. The section on takeovers says why that is enough. In the other
-// modes a flush needs only the owner's disk, and never gets here. ARCHITECTURE.md has the vocabulary.
+// modes a flush needs only the owner's disk, and never gets here. Local copies have mode sync, whichever mode the other sites have
+// (meta.Placement.ModeAt). ARCHITECTURE.md has the vocabulary.
 //
 // # The obvious design, and why it fails
 //

@@ -64,8 +64,11 @@ func (o *Owner) stillAwaited(s *OwnerState) []meta.SiteID {
 		return awaited
 	}
 	left, limit := Unjoined(v, awaited), degradeAfter(v)
+	if limit == 0 && v.Placement.CountsHosts() && o.now-o.awaitedSince >= SparePatience {
+		left = Unjoined(v, slices.Compact(left)) // One member at each site is the floor.
+	}
 	if len(left) > 0 && limit > 0 && o.now-o.awaitedSince >= limit {
-		o.emit(FirstCopiesMissed{Sites: left, Waited: limit})
+		o.emit(FirstCopiesMissed{Sites: slices.Compact(left), Waited: limit})
 		return nil
 	}
 	return left

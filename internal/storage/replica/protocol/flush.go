@@ -17,7 +17,7 @@ func MayAnswerFlush(v *core.View, at scstore.Position, confirmed core.Confirmed,
 	if !v.Current() || !v.Owns() { // After a start the state may be an old one, with another in-sync set.
 		return false
 	}
-	if v.Placement.Mode != meta.ModeSync {
+	if !v.Placement.Waits() {
 		return true
 	}
 	// Once the epoch is committed, no copy can join the set without it.

@@ -16,6 +16,8 @@ const (
 	joinPatience = time.Second
 	// joinPause is the least time from a copy's leaving, or failing to join, to its next attempt.
 	joinPause = 2 * time.Second
+	// SparePatience is for how long flushes wait for a member that another one can stand in for, if the placement never degrades.
+	SparePatience = 5 * time.Second
 )
 
 // ReasonReplaced is the reason of a [MemberLeft] whose copy was healthy.
@@ -73,7 +75,7 @@ func (set *inSync) peer(m Mirror) *peer {
 // keepInSync pushes the sealed epochs, and proposes that copies leave and join the in-sync set.
 func (o *Owner) keepInSync(s *OwnerState) {
 	v, h, set := s.View, &s.Here, &o.set
-	if v.Placement.Mode != meta.ModeSync || h.Fence == 0 {
+	if !v.Placement.Waits() || h.Fence == 0 {
 		*set = inSync{}
 		o.stopStream()
 		o.askForChanges(0)
@@ -117,18 +119,23 @@ func (o *Owner) keepInSync(s *OwnerState) {
 
 // dismiss proposes that the members leave which lag for too long, or are not needed. Flushes wait for them until the log has the entry.
 func (o *Owner) dismiss(s *OwnerState, known copies, surplus []Mirror) {
-	limit := degradeAfter(s.View)
-	for _, member := range known.members() {
-		p := o.set.peer(member)
-		_, has := known.reached(member)
-		if has.Compare(p.lacks) >= 0 {
-			p.lacks, p.lacksSince = s.Here.Head, o.now
+	v, members := s.View, known.members()
+	limit, hasFloor := degradeAfter(v), false
+	if limit == 0 && v.Placement.CountsHosts() {
+		limit, hasFloor = SparePatience, true
+	}
+	reasons := make([]string, len(members))
+	var staying []meta.SiteID
+	for i, member := range members {
+		if reasons[i] = o.whyOverdue(s, known, member, limit); reasons[i] == "" && !slices.Contains(surplus, member) {
+			staying = append(staying, member.Site)
 		}
+	}
+	for i, member := range members {
+		p := o.set.peer(member)
 		switch {
-		case has.Compare(p.lacks) < 0 && limit > 0 && o.now-p.lacksSince >= limit:
-			p.whyLeaves = fmt.Sprintf("it has not confirmed position %s within %s", p.lacks, limit)
-		case limit > 0 && o.flushHasWaited(member.Disk) >= limit:
-			p.whyLeaves = fmt.Sprintf("it has not confirmed a flush within %s", limit)
+		case reasons[i] != "" && (!hasFloor || v.Placement.MayGoOnWithout(member.Site, v.Site, staying)):
+			p.whyLeaves = reasons[i]
 		case slices.Contains(surplus, member):
 			p.whyLeaves = ReasonReplaced
 		default:
@@ -136,8 +143,25 @@ func (o *Owner) dismiss(s *OwnerState, known copies, surplus []Mirror) {
 		}
 		p.joinAfter, p.keepsUp = o.now+joinPause, false
 		leave := member.leave(o.options.Volume, o.set.fence)
-		o.emit(Propose{Key: o.options.key("leave", member), Group: s.View.Group, Op: leave, Urgent: true})
+		o.emit(Propose{Key: o.options.key("leave", member), Group: v.Group, Op: leave, Urgent: true})
 	}
+}
+
+// whyOverdue says what a member has not confirmed within a limit. It returns nothing if the member keeps up, or if the limit is 0.
+func (o *Owner) whyOverdue(s *OwnerState, known copies, member Mirror, limit time.Duration) string {
+	p := o.set.peer(member)
+	_, has := known.reached(member)
+	if has.Compare(p.lacks) >= 0 {
+		p.lacks, p.lacksSince = s.Here.Head, o.now
+	}
+	switch {
+	case limit == 0:
+	case has.Compare(p.lacks) < 0 && o.now-p.lacksSince >= limit:
+		return fmt.Sprintf("it has not confirmed position %s within %s", p.lacks, limit)
+	case o.flushHasWaited(member.Disk) >= limit:
+		return fmt.Sprintf("it has not confirmed a flush within %s", limit)
+	}
+	return ""
 }
 
 // flushHasWaited returns for how long a flush has been waiting for the stream to reach a disk.
@@ -241,7 +265,7 @@ func (o *Owner) tellChanges(known copies) {
 	for _, m := range set.members {
 		switch {
 		case slices.Contains(members, m):
-		case !slices.Contains(v.Placement.Sites, m.Site):
+		case v.Placement.ModeAt(m.Site) != meta.ModeSync:
 			o.emit(MemberLeft{Mirror: m, Planned: true, Reason: "the placement has changed"})
 		default:
 			o.emit(MemberLeft{Mirror: m, Reason: cmp.Or(set.peer(m).whyLeaves, "the host was removed or has given up its copy")})

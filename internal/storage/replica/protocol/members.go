@@ -67,40 +67,44 @@ func (c copies) members() (list []Mirror) {
 	return list
 }
 
-// wanted returns the mirror that a site of a sync placement should have. ok is false if the site has no other copy than the owner's. The
-// owner's site needs a mirror only if the placement names no other site.
-func (c copies) wanted(site meta.SiteID) (m Mirror, ok bool) {
+// wanted returns the mirrors that a site with mode sync should have, as far as it has other copies than the owner's.
+func (c copies) wanted(site meta.SiteID) (list []Mirror) {
 	v := c.view
-	if !v.Promises {
-		return Mirror{Site: site}, site != v.Site
+	if !v.Promises && site != v.Site {
+		return []Mirror{{Site: site}}
 	}
 	there := slices.DeleteFunc(slices.Clone(v.Replicas), func(r meta.Replica) bool {
-		return r.Site != site || r.Disk == v.Disk || len(r.Holds) == 0
+		return !v.Promises || r.Site != site || r.Disk == v.Disk || len(r.Holds) == 0
 	})
-	if len(there) == 0 || site == v.Site && len(v.Placement.Sites) > 1 {
-		return m, false
+	slices.SortStableFunc(there, c.compare)
+	for _, r := range there[:min(len(there), v.Placement.CopiesAt(site, v.Site))] {
+		list = append(list, Mirror{site, r.Disk})
 	}
-	best := slices.MinFunc(there, func(a, b meta.Replica) int {
-		rank := cmp.Or(order.TrueFirst(!a.Unreliable, !b.Unreliable), order.TrueFirst(a.Synced, b.Synced))
-		if rank != 0 || a.Synced { // Two members that are ahead in turn would both be told to leave.
-			return rank
-		}
-		return c.confirmed.Has(b).Compare(c.confirmed.Has(a))
-	})
-	return Mirror{site, best.Disk}, true
+	return list
 }
 
-// joiners returns the mirrors that a sync placement wants, and that are not in the set.
-func (c copies) joiners() (list []Mirror) {
-	v := c.view
-	if v.Placement.Mode != meta.ModeSync {
-		return nil
-	}
-	members := c.members()
-	for _, site := range v.Placement.Sites {
-		if m, ok := c.wanted(site); ok && !slices.Contains(members, m) {
-			list = append(list, m)
+// compare puts the better of two copies at one site first.
+func (c copies) compare(a, b meta.Replica) int {
+	if v := c.view; a.Site == v.Site && v.Placement.CountsHosts() { // The disks of a VM then have the same members.
+		if rank := order.TrueFirst(slices.Contains(v.Keepers(), a.Disk), slices.Contains(v.Keepers(), b.Disk)); rank != 0 {
+			return rank
 		}
+	}
+	rank := cmp.Or(order.TrueFirst(!a.Unreliable, !b.Unreliable), order.TrueFirst(a.Synced, b.Synced))
+	if rank != 0 || a.Synced { // Two members that are ahead in turn would both be told to leave.
+		return rank
+	}
+	return c.confirmed.Has(b).Compare(c.confirmed.Has(a))
+}
+
+// joiners returns the mirrors that the placement wants, and that are not in the set.
+func (c copies) joiners() (list []Mirror) {
+	v, members := c.view, c.members()
+	for _, site := range v.Placement.Sites {
+		if v.Placement.ModeAt(site) != meta.ModeSync {
+			continue
+		}
+		list = append(list, slices.DeleteFunc(c.wanted(site), func(m Mirror) bool { return slices.Contains(members, m) })...)
 		if site == v.Site && !slices.Contains(v.InSync, site) {
 			list = append(list, Mirror{Site: site})
 		}
@@ -108,12 +112,13 @@ func (c copies) joiners() (list []Mirror) {
 	return list
 }
 
-// surplus returns the members that another disk has replaced, or whose site needs no mirror any more.
+// surplus returns the members that other disks have replaced, or whose site needs no mirror any more.
 func (c copies) surplus() []Mirror {
 	members := c.members()
 	return slices.DeleteFunc(slices.Clone(members), func(m Mirror) bool {
-		better, ok := c.wanted(m.Site)
-		return m.Disk == "" || ok && (better == m || !slices.Contains(members, better))
+		better := c.wanted(m.Site)
+		isJoining := func(other Mirror) bool { return !slices.Contains(members, other) }
+		return m.Disk == "" || slices.Contains(better, m) || slices.ContainsFunc(better, isJoining)
 	})
 }
 
@@ -125,12 +130,19 @@ func (c copies) anyLacks(at scstore.Position) bool {
 	})
 }
 
-// Unjoined returns those of some sites that a sync placement names, and that have no member of the in-sync set.
-func Unjoined(v *core.View, sites []meta.SiteID) (list []meta.SiteID) {
-	members := copies{view: v}.members()
+// Unjoined returns those of some sites that have mode sync, and lack a member of the in-sync set. A site that is listed several times needs
+// as many members, unless the placement asks for fewer. All its entries stay until it has them.
+func Unjoined(v *core.View, sites []meta.SiteID) []meta.SiteID {
+	lacking := map[meta.SiteID]int{}
 	for _, site := range sites {
-		named := v.Placement.Mode == meta.ModeSync && slices.Contains(v.Placement.Sites, site)
-		if named && !slices.ContainsFunc(members, func(m Mirror) bool { return m.Site == site }) {
+		lacking[site] = min(lacking[site]+1, max(v.Placement.CopiesAt(site, v.Site), 1))
+	}
+	for _, m := range (copies{view: v}).members() {
+		lacking[m.Site]--
+	}
+	var list []meta.SiteID
+	for _, site := range sites {
+		if v.Placement.ModeAt(site) == meta.ModeSync && lacking[site] > 0 {
 			list = append(list, site)
 		}
 	}

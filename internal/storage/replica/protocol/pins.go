@@ -48,7 +48,7 @@ func (c *Copy) pinJump(s *CopyState, to scstore.Position) (kept bool) {
 	if v.Stays(to) {
 		return true
 	}
-	if v.Placement.Mode != meta.ModeSync || to != v.Record.Head {
+	if !v.Placement.Waits() || to != v.Record.Head {
 		c.emit(Pin{Kind: meta.PinJump, At: to})
 		return false
 	}

@@ -126,7 +126,7 @@ func (c *Copy) report(s *CopyState) (reported bool) {
 	})
 	if !s.Unsaved {
 		// The owner learns of a push from its answer, but of a fetch only from this report.
-		c.emit(Report{Items: items, Urgent: c.unreported && v.Placement.Mode == meta.ModeSync && len(items) > 0})
+		c.emit(Report{Items: items, Urgent: c.unreported && v.SyncHere() && len(items) > 0})
 		c.unreported = false
 	}
 	if at := core.Lost(v, h); at != (scstore.Position{}) && !s.Changing {

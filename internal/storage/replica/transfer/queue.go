@@ -18,6 +18,7 @@ const (
 	KindFill                 // fetches the missing blocks of a map: all of them, or those that were read before
 	KindBackfill             // fetches snapshots that are older than the copy
 	KindPrefetch             // fetches the blocks that a guest will probably read next
+	KindRebuild              // is the first jump of a copy whose volume has been in use for a while
 	kinds
 )
 
@@ -28,12 +29,13 @@ const (
 	MaxFills      = 4
 	MaxBackfills  = 2
 	MaxPrefetches = 16
+	MaxRebuilds   = 4
 )
 
-var limits = [kinds]int{MaxJumps, MaxFills, MaxBackfills, MaxPrefetches}
+var limits = [kinds]int{MaxJumps, MaxFills, MaxBackfills, MaxPrefetches, MaxRebuilds}
 
 // headStart is how much earlier a job counts as submitted for each step of its priority. So a higher priority goes
-// first, and yet a job of the lowest one does not wait for ever.
+// first, and yet a job of the lowest one does not wait for ever. Rebuilds go strictly by priority, because they come to an end.
 const headStart = 2 * time.Second
 
 // Job is work in the background for one volume.
@@ -63,6 +65,9 @@ type line []*queued
 func (l line) Len() int { return len(l) }
 
 func (l line) Less(i, j int) bool {
+	if l[i].Kind == KindRebuild && l[i].Priority != l[j].Priority {
+		return l[i].Priority > l[j].Priority
+	}
 	return l[i].submitted-time.Duration(l[i].Priority)*headStart < l[j].submitted-time.Duration(l[j].Priority)*headStart
 }
 
@@ -137,6 +142,18 @@ func (f *Fetcher) Waits(id scstore.VolumeID) bool {
 		}
 	}
 	return false
+}
+
+// Jobs returns the volumes that have a running job of a kind, and the number of those that wait.
+func (f *Fetcher) Jobs(kind Kind) (running []scstore.VolumeID, waiting int) {
+	f.queue.mu.Lock()
+	defer f.queue.mu.Unlock()
+	for key, q := range f.queue.jobs {
+		if key.kind == kind && q.index < 0 {
+			running = append(running, key.volume)
+		}
+	}
+	return running, len(f.queue.waiting[kind])
 }
 
 func (f *Fetcher) runs(kind Kind) bool {

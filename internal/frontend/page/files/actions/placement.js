@@ -15,26 +15,34 @@ function placementForm(now, cluster) {
   const kept = [...(now.sites ?? []), now.former_site].filter(Boolean);
   const sites = [...new Set([...members(cluster).filter((host) => !host.witness).map((host) => host.site), ...kept])];
   const chosen = (v) => sites.filter((site) => v['at ' + site]);
-  const times = (v) => ({ degrade_after_ms: v.mode === 'sync' ? now.degrade_after_ms : 0, lease_ms: v.failover === 'auto' ? now.lease_ms : 0 }); // they stay while they apply
+  const local = (v) => parseCount(v['local-copies'], 'number of local copies', 1);
+  const onlyLocal = (v) => v['local-copies'] > 1 && !chosen(v).length && !(+v.copies > v['local-copies']);
+  const mode = (v) => (onlyLocal(v) ? '' : v.mode);
+  const times = (v) => ({ degrade_after_ms: v.mode === 'sync' || v['local-copies'] > 1 ? now.degrade_after_ms : 0, lease_ms: v.failover === 'auto' ? now.lease_ms : 0 }); // they stay while they apply
   return {
     fields: [
       ...sites.map((site) => ({
         name: 'at ' + site, label: `A copy at ${site}${site === now.former_site ? ', its former site' : ''}`, type: 'checkbox', value: !now.copy_count && kept.includes(site),
       })),
       { name: 'copies', label: 'Or a number of copies', value: now.copy_count, optional: true, help: 'scstore then chooses the sites. The original counts, so 1 means no second copy.' },
-      { name: 'mode', label: 'Replication', value: now.mode, options: [
+      { name: 'local-copies', label: 'Local copies', value: now.local_copies, optional: true,
+        help: "So many hosts at the owner's site have it, including the owner. Flushes wait for them." },
+      { name: 'mode', label: 'Replication', value: now.local_copies && !kept.length ? 'async' : now.mode, when: (v) => !onlyLocal(v), options: [
         ['async', 'Asynchronous: copies follow within moments'], ['sync', 'Synchronous: each flush waits for a copy'], ['lazy', 'Lazy: data are copied only when read; no protection']] },
       { name: 'failover', label: 'Failover', value: now.failover, options: [['manual', 'Manual: a person decides'], ['auto', 'Automatic: another host takes over']] },
       { name: 'max-loss', label: 'Acceptable loss of recent writes', value: durationText(now.max_loss_ms), optional: true, when: (v) => v.failover === 'auto',
         help: 'For example 30s. Asynchronous replication needs this for an automatic failover.' },
     ],
     flags: (v) => ({
-      replicas: chosen(v).join(), copies: v.copies, mode: v.mode, failover: v.failover, 'max-loss': v['max-loss'],
+      replicas: chosen(v).join(), copies: v.copies, 'local-copies': v['local-copies'], mode: mode(v), failover: v.failover, 'max-loss': v['max-loss'],
       'degrade-after': times(v).degrade_after_ms < 0 ? 'never' : durationText(times(v).degrade_after_ms), lease: durationText(times(v).lease_ms),
     }),
     request(v) {
-      if (!chosen(v).length === !v.copies) refuse('choose either sites or a number of copies');
-      return { sites: chosen(v), copy_count: parseCount(v.copies, 'number of copies', 1), mode: v.mode, failover: v.failover, max_loss_ms: parseDuration(v['max-loss']), ...times(v) };
+      if (chosen(v).length ? v.copies : !v.copies && !local(v)) refuse('choose either sites or a number of copies');
+      return {
+        sites: chosen(v), copy_count: parseCount(v.copies, 'number of copies', 1), local_copies: local(v), mode: mode(v), failover: v.failover,
+        max_loss_ms: parseDuration(v['max-loss']), ...times(v),
+      };
     },
   };
 }
@@ -45,10 +53,12 @@ const copyCount = (p) => p.copy_count || (p.copies?.filter((copy) => !copy.lefto
 async function comparison(name, next) {
   const now = await call('GET', path`volumes/${name}/placement`);
   const kept = (now.copies ?? []).filter((copy) => !copy.owner && !copy.leftover && !copy.lazy);
+  const staysLocal = (copy) => next.local_copies > 1 && copy.site === now.copies.find((other) => other.owner)?.site;
   const losses = [
-    ...kept.filter((copy) => next.mode === 'lazy' || (!next.copy_count && !next.sites.includes(copy.site))).map((copy) => `its copy at ${copy.site}/${copy.host}`),
+    now.local_copies > Math.max(next.local_copies, 1) && next.local_copies > 1 && 'some of its local copies',
+    ...kept.filter((copy) => !staysLocal(copy) && (next.mode === 'lazy' || (!next.copy_count && !next.sites.includes(copy.site)))).map((copy) => `its copy at ${copy.site}/${copy.host}`),
     next.copy_count && next.copy_count < copyCount(now) && `${copyCount(now) - next.copy_count} of its ${copyCount(now)} copies`,
-    now.mode === 'sync' && next.mode !== 'sync' && 'synchronous replication', now.failover === 'auto' && next.failover !== 'auto' && 'automatic failover',
+    (now.mode === 'sync' || now.local_copies > 1) && next.mode !== 'sync' && next.local_copies < 2 && 'synchronous replication', now.failover === 'auto' && next.failover !== 'auto' && 'automatic failover',
   ].filter(Boolean);
   return [`${name} would have ${placementText(next)}.`, losses.length && h('strong', `It would lose ${losses.join(', ')}.`)];
 }

@@ -2,12 +2,13 @@
 // each kind are shown until a person asks for more.
 
 import { setDefault } from '../actions/placement.js';
+import { failOver } from '../actions/site.js';
 import { h } from '../dom.js';
 import { downText, grades, maintenanceText, members, placeOf, silent } from '../judge.js';
 import { failing, redraw } from '../live.js';
 import { button, link, panel } from '../parts.js';
 import { remedy } from '../remedy.js';
-import { mayChange } from '../rights.js';
+import { hasRole, mayChange } from '../rights.js';
 import { count } from '../text.js';
 
 const [few, many] = [2, 100]; // of each kind
@@ -18,8 +19,16 @@ const alert = (level, text, hint) => h(`div.alert.${level}`, h('p', text), hint 
 
 function silentHosts(vms, cluster, safety) {
   const places = new Set([...members(cluster).filter(silent).map(placeOf), ...safety.down.map((v) => v.owner)]);
-  return [...places].map((place) => alert('bad', [h('strong', `Host ${place} does not answer.`), ` It has ${count(vms.filter((vm) => vm.host === place).length, 'VM')}.`],
-    'wait for the host to return, or promote its VMs and volumes if it is lost'));
+  const sites = Map.groupBy(members(cluster), (host) => host.site);
+  const isLost = (site) => sites.get(site)?.length > 1 && sites.get(site).every((host) => places.has(placeOf(host)));
+  const lost = new Set([...places].map((place) => (isLost(place.split('/')[0]) ? place.split('/')[0] : place)));
+  return [...lost].map((place) => {
+    const isThere = (at) => at === place || at?.startsWith(`${place}/`);
+    const title = h('strong', `${place.includes('/') ? 'Host' : 'Site'} ${place} does not answer.`);
+    const offer = hasRole('operator') && safety.down.some((v) => isThere(v.owner)) && button('Fail over', () => failOver(place, cluster));
+    return alert('bad', [title, ` It has ${count(vms.filter((vm) => isThere(vm.host)).length, 'VM')}.`],
+      ['Wait for it to return, or fail over its VMs and volumes if it is lost. ', offer]);
+  });
 }
 
 // kinds returns for each kind of trouble its list, a function that shows an item, and the total if the list is cut short.
