@@ -38,7 +38,7 @@ func openRoom(t *testing.T, dir string, home ...string) *e2e.Sites {
 // This is a measurement: it compares the flushes of three local copies with and without a distant one, in interleaved rounds.
 func TestRoom_ThePriceOfADistantCopy(t *testing.T) {
 	s := openRoom(t, "", "a1", "a2", "a3")
-	for name, flags := range map[string][]string{"local": nil, "distant": {"--replicas", "b"}} {
+	for name, flags := range map[string][]string{"local": nil, "distant": {"--replicas", "b"}, "cut": {"--replicas", "b"}} {
 		at(t, s, "a1", "volume", "create", name, "--size", "64M")
 		at(t, s, "a1", append([]string{"placement", "set", name, "--local-copies", "3"}, flags...)...)
 	}
@@ -63,10 +63,11 @@ func TestRoom_ThePriceOfADistantCopy(t *testing.T) {
 	for range 5 {
 		measure("no distant copy", "local")
 		measure("80 ms away", "distant")
-		check(t, s.Cut("b1"))
-		measure("cut off", "distant")
-		check(t, s.Heal("b1"))
 		waitVolume(t, s, "a1", "distant", func(w api.Where) bool { return w.OnlyBytes == 0 })
+		check(t, s.Cut("b1"))
+		measure("cut off", "cut")
+		check(t, s.Heal("b1"))
+		waitVolume(t, s, "a1", "cut", func(w api.Where) bool { return w.OnlyBytes == 0 })
 	}
 	median := func(list []float64) float64 { return slices.Sorted(slices.Values(list))[len(list)/2] }
 	for label, list := range rates {
@@ -186,7 +187,7 @@ func (r *room) startGuests() {
 		for _, disk := range []string{"-0", "-1"} {
 			at(r.t, r.s, host, "volume", "create", name+disk, "--size", "32M")
 		}
-		at(r.t, r.s, host, "vm", "create", name, "--volume", name+"-0", "--volume", name+"-1", "--autostart", fmt.Sprint(1+i/4), "--memory", "96M",
+		at(r.t, r.s, host, "vm", "create", name, "--volume", name+"-0", "--volume", name+"-1", "--start-order", fmt.Sprint(1+i/4), "--memory", "96M",
 			"--kernel", r.dir+"/kernel", "--initrd", r.dir+"/initrd", "--append", "console=ttyS0 quiet no_timer_check")
 		at(r.t, r.s, host, "vm", "start", name)
 	}
@@ -215,18 +216,21 @@ func (r *room) records(asked string) []int {
 }
 
 func (r *room) listen(c *api.Client, name string) (record int, err error) {
-	ctx, cancel := context.WithTimeout(r.t.Context(), 10*time.Minute)
+	ctx, cancel := context.WithTimeout(r.t.Context(), 5*time.Minute)
 	defer cancel()
 	console, err := c.Console(ctx, name)
 	if err != nil {
 		return 0, err
 	}
 	context.AfterFunc(ctx, func() { _ = console.Close() }) // That ends the loop.
-	_, _ = fmt.Fprintln(console, "write")                  // A guest that is still booting writes anyway.
+	_, _ = fmt.Fprintln(console, "write")
 	since, verified := time.Now(), 0
 	for lines := bufio.NewScanner(console); lines.Scan(); {
 		if strings.Contains(lines.Text(), "FAULT") {
 			return 0, fmt.Errorf("%s says: %s", name, lines.Text())
+		}
+		if strings.HasPrefix(lines.Text(), "boot ") { // A guest that was still booting may have got only a part of the command.
+			_, _ = fmt.Fprint(console, "\nwrite\n")
 		}
 		var twice int
 		n, _ := fmt.Sscanf(lines.Text(), "verified %d %d", &record, &twice)

@@ -28,6 +28,7 @@ func spreadOut(t testing.TB, s *e2e.Sites) {
 				rtt = 0
 			}
 			check(t, s.SetLink(a, b, rtt, 0))
+			check(t, s.SetLink(b, a, rtt, 0))
 		}
 	}
 }

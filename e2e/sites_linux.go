@@ -239,9 +239,9 @@ func (s *Sites) SetLinks(rtt time.Duration, bitsPerSecond int64) error {
 	})
 }
 
-// SetLink is SetLinks for the link between two sites.
-func (s *Sites) SetLink(a, b string, rtt time.Duration, bitsPerSecond int64) error {
-	return s.network.SetLink(a, b, wan.RTT(rtt).WithRate(bitsPerSecond))
+// SetLink is SetLinks for one direction of the link between two sites, which gets half of the round trip as its delay.
+func (s *Sites) SetLink(from, to string, rtt time.Duration, bitsPerSecond int64) error {
+	return s.network.SetLink(from, to, wan.RTT(rtt).WithRate(bitsPerSecond))
 }
 
 // SetMTU makes longer packets between any two sites vanish.

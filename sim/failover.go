@@ -168,6 +168,9 @@ func (h *host) renewed(o meta.Renew, r meta.Result) {
 func (h *host) tickStandby() {
 	s, now := &h.standby, h.leaseClock()
 	if s.need.Every == 0 {
+		if h.w.hasRoom() { // A host that stayed marked as away would never get a local copy.
+			h.markAway()
+		}
 		return
 	}
 	if r, due := s.session.Next(h.state.Session(h.disk), s.need.Every, now); due {

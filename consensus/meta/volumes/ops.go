@@ -31,14 +31,15 @@ var Ops = subject.NewOps(op.validate, op.wire, []subject.Row{
 	{Op: JoinInSync{}, Traits: subject.Batchable | subject.Repeatable, About: subject.One(func(o JoinInSync) scstore.VolumeID { return o.ID })},
 	{Op: PutPin{}, Traits: subject.Batchable | subject.Repeatable, About: subject.One(func(o PutPin) scstore.VolumeID { return o.ID })},
 	{Op: DropPin{}, Traits: subject.Batchable | subject.Repeatable, About: subject.One(func(o DropPin) scstore.VolumeID { return o.ID })},
-	{Op: Intent{}, Traits: subject.Repeatable},
+	{Op: Intent{}, Traits: subject.Repeatable, About: intended},
 	{Op: DropIntent{}, Traits: subject.Repeatable},
-	{Op: HandOff{}, Traits: subject.Repeatable},
+	{Op: HandOff{}, Traits: subject.Repeatable, About: handedOff},
 	{Op: Cancel{}, Traits: subject.Repeatable},
-	{Op: Revoke{}, Traits: subject.Repeatable},
-	{Op: Promote{}, Traits: subject.Repeatable},
-	{Op: RegisterBranch{}, Traits: subject.Repeatable},
-	{Op: ReportNoBranch{}, Traits: subject.Batchable | subject.Repeatable},
+	{Op: Revoke{}, Traits: subject.Repeatable, About: subject.One(func(o Revoke) scstore.VolumeID { return o.ID })},
+	{Op: Promote{}, Traits: subject.Repeatable, About: subject.One(func(o Promote) scstore.VolumeID { return o.ID })},
+	{Op: RegisterBranch{}, Traits: subject.Repeatable, About: branched},
+	{Op: ReportNoBranch{}, Traits: subject.Batchable | subject.Repeatable,
+		About: subject.One(func(o ReportNoBranch) scstore.VolumeID { return o.ID })},
 	{Op: Snapshot{}, Traits: subject.Batchable | subject.Repeatable | subject.Makes, About: subject.One(func(o Snapshot) scstore.VolumeID { return o.ID })},
 	{Op: DeleteSnapshot{}, About: subject.One(func(o DeleteSnapshot) scstore.VolumeID { return o.ID })},
 	{Op: AddRef{}, Traits: subject.Repeatable, Later: "a clone in another group than its base"},
@@ -54,6 +55,24 @@ var Ops = subject.NewOps(op.validate, op.wire, []subject.Row{
 	{Op: Activate{}},
 	{Op: DropForward{}, Later: "a group with many volumes that have left, once every host knows where they are"},
 })
+
+func intended(op subject.Op) []scstore.VolumeID {
+	intent, _ := op.(Intent)
+	return intent.Volumes
+}
+
+func handedOff(op subject.Op) (ids []scstore.VolumeID) {
+	handOff, _ := op.(HandOff)
+	for _, handed := range handOff.Volumes {
+		ids = append(ids, handed.ID)
+	}
+	return ids
+}
+
+func branched(op subject.Op) []scstore.VolumeID {
+	register, _ := op.(RegisterBranch)
+	return []scstore.VolumeID{register.ID, register.Branch}
+}
 
 func acked(op subject.Op) (ids []scstore.VolumeID) {
 	if ack, ok := op.(Ack); ok {

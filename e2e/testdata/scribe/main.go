@@ -84,6 +84,19 @@ func boot() (last uint64) {
 	return last
 }
 
+// nextCommand waits only while the guest is idle, because an emulated one that polls takes a tenth of a core.
+func nextCommand(commands <-chan string, mode string) (command string, ok bool) {
+	if mode == "idle" {
+		return <-commands, true
+	}
+	select {
+	case command = <-commands:
+		return command, true
+	default:
+		return "", false
+	}
+}
+
 func main() {
 	last, mode, commands := boot(), "write", make(chan string)
 	go func() {
@@ -92,14 +105,12 @@ func main() {
 		}
 	}()
 	for ; ; time.Sleep(10 * time.Millisecond) {
-		select {
-		case command := <-commands:
+		if command, ok := nextCommand(commands, mode); ok {
 			if command != "report" {
 				mode = command
 			}
 			say("done", uint64(slowest.Microseconds()))
 			slowest = 0
-		default:
 		}
 		switch mode {
 		case "write":

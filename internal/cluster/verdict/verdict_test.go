@@ -99,6 +99,16 @@ func cd(s *verdict.Subject, _ *verdict.Volume) {
 	s.Machine.CD, s.Machine.CDAt = scstore.VolumeID{9}, disks("a1")
 }
 
+// room is a volume with two local copies and an asynchronous one at site b.
+func room(copies string) verdict.Subject {
+	return with(async(copies), streams, func(_ *verdict.Subject, v *verdict.Volume) {
+		v.Placement.Sites, v.Placement.Local, v.Placement.Home, v.InSync = []meta.SiteID{"a", "b"}, 2, "a", nil
+		for i := range v.Replicas {
+			v.Replicas[i].Holds = []scstore.Position{v.Replicas[i].Complete}
+		}
+	})
+}
+
 func snapshot(_ *verdict.Subject, v *verdict.Volume) {
 	v.Snapshots = []verdict.Snapshot{{Name: "old", Holders: disks("a1 b1")}, {Name: "new", Holders: disks("a1")}}
 }
@@ -164,6 +174,12 @@ func TestJudge(t *testing.T) {
 		"a recovery has none":           {machine(meta.ModeSync, "b1s", "b1s"), "a1 w1", "no majority, b1, recent, torn", "majority"},
 		"no TPM":                        {with(machine(meta.ModeSync, "b2s"), allowed(noTPM)), "a1", "taken over, b2, unflushed, host b2 lacks a TPM", ""},
 		"no CD":                         {with(machine(meta.ModeSync, "b1s"), cd), "a1", "taken over, b1, unflushed, no other host has the image in its CD drive", ""},
+		"a local copy":                  {room("a2s b14"), "b2 c1", "continues, nothing", ""},
+		"the distant copy is lost":      {with(room("a2s b14"), never, manual), "b1 b2", "continues, nothing", ""},
+		"the last local copy is lost":   {with(room("a2s b14"), never), "a2", "waits, nothing", "never goes on"},
+		"a host of the room":            {room("a2s b14"), "a1", "taken over, a2, unflushed", ""},
+		"the room":                      {room("a2s b14"), "a1 a2", "taken over, b1, bounded, 4000", ""},
+		"the room, without a loss":      {with(room("a2s b1"), noLoss), "a1 a2", "promote, b1, recent", "no loss is allowed"},
 		"half taken over":               {with(machine(meta.ModeSync, "b1s b2s", "b1s b2"), begun, atB), "a1", "taken over, b2, unflushed, boots", ""},
 		"by a host without a TPM":       {with(machine(meta.ModeSync, "b2s", "b2"), begun, atB, allowed(noTPM)), "a1", "taken over, b2, unflushed, host b2 lacks a TPM", ""},
 		"by a host that is lost":        {with(machine(meta.ModeSync, "b1s b2s", "b1s b2"), begun, atB), "a1 b2", "promote, b1, unflushed", "different hosts"},
@@ -184,23 +200,27 @@ func TestShortfalls(t *testing.T) {
 		subject      verdict.Subject
 		silent, want string
 	}{
-		"in sync":                     {synced("b1s"), "", ""},
-		"bounded":                     {async("b14"), "", ""},
-		"manual":                      {with(async("b1"), manual), "w1", ""},
-		"nothing is promised":         {with(async(""), none), "", ""},
-		"the loss has happened":       {async(""), "a1", ""},
-		"maintenance":                 {with(synced("b1s"), maintained), "", ""},
-		"the first copy":              {with(async(""), manual), "", "passing, if site a were lost, it would be lost"},
-		"its site is off":             {with(async("b1"), manual), "b1 b2", "if site a were lost, it would be lost"},
-		"a neighbour is not the site": {synced("a2s"), "", "if site a were lost, it would be lost"},
-		"one site":                    {with(synced("a2"), oneSite), "", "if host a1 were lost, flushed writes would be lost"},
-		"degraded within its bound":   {synced("b14"), "", "passing, if site a were lost, flushed writes would be lost"},
-		"no bound":                    {async("b1"), "", "if site a were lost, no host would take it over"},
-		"the witness is off":          {synced("b1s"), "w1", "if site a were lost, no host would take it over: no majority"},
-		"a lender":                    {with(synced("b1s"), borrows), "", "if site c were lost, it would have to wait"},
-		"a snapshot":                  {with(synced("b1s"), snapshot), "", "passing, if site a were lost, snapshots would be lost"},
-		"no CD":                       {with(machine(meta.ModeSync, "b1s"), cd), "", "if site a were lost, it could not start again"},
-		"a disk without a placement":  {with(machine(meta.ModeSync, "b1s", ""), none), "", "no host would take it over: only some"},
+		"in sync":                      {synced("b1s"), "", ""},
+		"bounded":                      {async("b14"), "", ""},
+		"manual":                       {with(async("b1"), manual), "w1", ""},
+		"nothing is promised":          {with(async(""), none), "", ""},
+		"the loss has happened":        {async(""), "a1", ""},
+		"maintenance":                  {with(synced("b1s"), maintained), "", ""},
+		"the first copy":               {with(async(""), manual), "", "passing, if site a were lost, it would be lost"},
+		"its site is off":              {with(async("b1"), manual), "b1 b2", "if site a were lost, it would be lost"},
+		"a neighbour is not the site":  {synced("a2s"), "", "if site a were lost, it would be lost"},
+		"one site":                     {with(synced("a2"), oneSite), "", "if host a1 were lost, flushed writes would be lost"},
+		"degraded within its bound":    {synced("b14"), "", "passing, if site a were lost, flushed writes would be lost"},
+		"no bound":                     {async("b1"), "", "if site a were lost, no host would take it over"},
+		"the witness is off":           {synced("b1s"), "w1", "if site a were lost, no host would take it over: no majority"},
+		"a lender":                     {with(synced("b1s"), borrows), "", "if site c were lost, it would have to wait"},
+		"a snapshot":                   {with(synced("b1s"), snapshot), "", "passing, if site a were lost, snapshots would be lost"},
+		"no CD":                        {with(machine(meta.ModeSync, "b1s"), cd), "", "if site a were lost, it could not start again"},
+		"a room and a site":            {room("a2s b14"), "", ""},
+		"the site is promoted by hand": {with(room("a2s b1"), noLoss), "", ""},
+		"the local copy is behind":     {room("a2 b14"), "", "passing, if host a1 were lost, flushed writes would be lost"},
+		"the room has no distant copy": {with(room("a2s"), noLoss), "", "passing, if site a were lost, it would be lost"},
+		"a disk without a placement":   {with(machine(meta.ModeSync, "b1s", ""), none), "", "no host would take it over: only some"},
 	} {
 		w, got := world(c.silent), ""
 		for _, s := range verdict.Shortfalls(&c.subject, w) {

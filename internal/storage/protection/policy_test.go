@@ -1,6 +1,7 @@
 package protection
 
 import (
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"reflect"
@@ -54,6 +55,61 @@ func TestChoice_KeepsCopiesWhereTheyAre(t *testing.T) {
 	}
 }
 
+// Each case has the numbers of hosts at the sites a, b and c, and of the copies that they get. The owner is at a.
+func TestChoice_MeetsANumberOfCopiesOnHosts(t *testing.T) {
+	for _, c := range []struct {
+		hosts []int
+		req   api.Placement
+		want  string
+	}{
+		{[]int{5}, api.Placement{CopyCount: 3}, "[3]"},
+		{[]int{2}, api.Placement{CopyCount: 3}, "[2]"},
+		{[]int{3, 1}, api.Placement{CopyCount: 3}, "[2 1]"},
+		{[]int{1, 3}, api.Placement{CopyCount: 3}, "[1 2]"},
+		{[]int{3, 3}, api.Placement{CopyCount: 4}, "[2 2]"},
+		{[]int{3, 3, 3}, api.Placement{CopyCount: 3}, "[1 1 1]"},
+		{[]int{5, 2}, api.Placement{LocalCopies: 3}, "[3 0]"},
+		{[]int{5, 2}, api.Placement{LocalCopies: 3, CopyCount: 4}, "[3 1]"},
+		{[]int{5, 2}, api.Placement{LocalCopies: 3, Sites: []string{"b"}}, "[3 1]"},
+	} {
+		policy, err := ParsePolicy(c.req, []meta.Site{{Name: "a"}, {Name: "b"}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		choosing := choice{id: scstore.VolumeID{1}, home: "a", sites: sitesOf("a b c")[:len(c.hosts)], countsHosts: true}
+		for i, n := range c.hosts {
+			choosing.sites[i].hosts = n
+		}
+		choosing.now = choosing.resolve(policy, false)
+		var got []int
+		for _, s := range choosing.sites {
+			got = append(got, choosing.now.CopiesAt(s.name, "a"))
+		}
+		if got[0]++; fmt.Sprint(got) != c.want {
+			t.Errorf("%+v on %v hosts: got %v, want %s", c.req, c.hosts, got, c.want)
+		}
+		again := choosing.resolve(policy, false)
+		if err := (meta.Command{Op: again.op(choosing.id).Entry()}).Validate(); err != nil || !again.equal(choosing.now) {
+			t.Errorf("%+v, then %+v: %v", choosing.now, again, err)
+		}
+	}
+}
+
+func TestParsePolicy_RefusesLocalCopiesThatContradictTheRest(t *testing.T) {
+	for want, req := range map[string]api.Placement{
+		"-1 local copies":           {LocalCopies: -1},
+		"100 local copies":          {LocalCopies: 100},
+		"but 3 local ones":          {LocalCopies: 3, CopyCount: 2},
+		"and there are none":        {LocalCopies: 2, Mode: "async"},
+		"but no loss is allowed":    {LocalCopies: 1, Sites: []string{"b"}, Failover: "auto"},
+		"sync mode or local copies": {LocalCopies: 1, Sites: []string{"b"}, DegradeAfterMs: 5000},
+	} {
+		if _, err := ParsePolicy(req, []meta.Site{{Name: "b"}}); !errors.Is(err, scstore.ErrInvalid) || !strings.Contains(err.Error(), want) {
+			t.Errorf("%+v: got %v, want %q", req, err, want)
+		}
+	}
+}
+
 // The steward would change a placement for ever if a choice did not accept its own result.
 func TestChoice_IsValidAndSettlesAtOnce(t *testing.T) {
 	rng, used := rand.New(rand.NewPCG(1, 55)), map[meta.SiteID]int{}
@@ -80,7 +136,10 @@ func TestChoice_IsValidAndSettlesAtOnce(t *testing.T) {
 
 func FuzzDecodePolicy(f *testing.F) {
 	known := []meta.Site{{Name: "a"}, {Name: "b"}}
-	for _, req := range []api.Placement{{CopyCount: 1}, {CopyCount: 3, Mode: "sync", Failover: "auto"}, {Sites: []string{"b", "a"}, Failover: "auto", MaxLossMs: 5000}} {
+	for _, req := range []api.Placement{
+		{CopyCount: 1}, {CopyCount: 3, Mode: "sync", Failover: "auto"}, {Sites: []string{"b", "a"}, Failover: "auto", MaxLossMs: 5000},
+		{LocalCopies: 3}, {LocalCopies: 2, CopyCount: 3}, {LocalCopies: 3, Sites: []string{"b"}, Failover: "auto"},
+	} {
 		p, err := ParsePolicy(req, known)
 		if again, ok := decodePolicy(p.encode()); err != nil || !ok || !reflect.DeepEqual(again, p) {
 			f.Fatalf("%+v is stored as %s: %v", req, p.encode(), err)
@@ -94,7 +153,7 @@ func FuzzDecodePolicy(f *testing.F) {
 			return
 		}
 		next := choice{home: "a", sites: sitesOf("a b")}.resolve(p, true)
-		if err := (meta.Command{Op: next.op(scstore.VolumeID{1})}).Validate(); err != nil || !slices.Contains(modes, p.Describe().Mode) {
+		if err := (meta.Command{Op: next.op(scstore.VolumeID{1}).Entry()}).Validate(); err != nil || !slices.Contains(modes, p.Describe().Mode) {
 			t.Errorf("%s gives %+v: %v", text, next, err)
 		}
 	})

@@ -155,12 +155,14 @@ func (rv *reviewer) review(g meta.GroupID, ids []scstore.VolumeID) {
 				records = append(records, record{id, false})
 			}
 		}
-		if all {
-			for _, m := range st.Moves() {
-				for _, id := range m.Volumes {
+		for _, m := range st.Moves() {
+			for _, id := range m.Volumes {
+				if all || slices.Contains(ids, id) {
 					records = append(records, record{id, m.To == s.o.Disk && handoff.IsAnnounced(m.ID)})
 				}
 			}
+		}
+		if all {
 			for _, m := range st.MissingAt(s.o.Site) {
 				records = append(records, record{m.ID, true})
 			}

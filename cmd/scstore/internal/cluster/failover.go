@@ -20,7 +20,7 @@ func newSiteFailover(e *cli.Env) *cobra.Command {
 		Use:   "failover SITE[/HOST] [FOLDER/] [--to SITE[/HOST]] [--dry-run]",
 		Short: "continue without a lost site or host",
 		Long: `Promote all volumes of a lost site or host, and start the VMs that were running there, in
-their start order (scstore vm set --autostart). Each goes to the host that its verdict names
+their start order (scstore vm set --start-order). Each goes to the host that its verdict names
 (scstore status --if-lost), or to --to. A folder limits the command to the VMs and volumes
 in it.
 

@@ -75,3 +75,25 @@ func TestChoose_GivesAllVolumesOfAMachineOneMoment(t *testing.T) {
 		}
 	}
 }
+
+func TestChoose_PrefersCopiesInSyncToAnOlderMoment(t *testing.T) {
+	for members, want := range map[byte]string{0: "1.1 true [b1]", 1: "1.1 true [b1]", 2: "1.2 false [a2]"} {
+		g := newGroup(t, 2, meta.Timing{LeaseMs: 5000})
+		g.do(meta.SetLevel{Level: meta.LevelHosts}, meta.AdmitDisk{Disk: "a2", Site: "a"})
+		room := meta.Placement{Sites: []meta.SiteID{"a", "b"}, Mode: meta.ModeAsync, Failover: meta.FailoverManual, Local: 2, Home: "a"}
+		for n := byte(1); n <= 2; n++ {
+			g.do(meta.PlaceVolume{ID: id(n), Placement: room, Timing: meta.Timing{DegradeMs: 5000}}.Entry())
+		}
+		g.seal()
+		g.fetch("b1", 1, 2)
+		g.write(1, 2)
+		for n := byte(1); n <= members; n++ {
+			g.fetch("a2", n)
+			g.do(meta.SyncDisk{ID: id(n), Fence: 1, Disk: "a2", Synced: true})
+		}
+		got := Choose(g.State, id(1), []meta.DiskID{"a2", "b1"}, nil)
+		if text := fmt.Sprint(got.At, got.Moment, got.Disks); text != want {
+			t.Errorf("with %d volumes in sync: got %s, want %s", members, text, want)
+		}
+	}
+}

@@ -53,3 +53,23 @@ func TestQueue_RunsByPriorityAndLetsNoJobWaitForEver(t *testing.T) {
 		t.Errorf("the jobs ran in the order %s, want %s", s.ran, want)
 	}
 }
+
+func TestQueue_RebuildsTheVolumesMostAtRiskFirst(t *testing.T) {
+	s := newStepped()
+	for _, volume := range []byte("1234") {
+		s.submit(volume, KindRebuild, 0)
+	}
+	s.submit('s', KindRebuild, 0)
+	s.now += time.Hour
+	s.submit('r', KindRebuild, 1)
+	s.submit('j', KindJump, 0)
+	if running, waiting := s.Jobs(KindRebuild); len(running) != MaxRebuilds || waiting != 2 {
+		t.Fatalf("%d rebuilds run and %d wait", len(running), waiting)
+	}
+	for i := 0; i < len(s.started); i++ {
+		s.started[i](t.Context())
+	}
+	if want := []byte("1234jrs"); !slices.Equal(s.ran, want) {
+		t.Errorf("the jobs ran in the order %s, want %s", s.ran, want)
+	}
+}
