@@ -74,7 +74,9 @@ func TestRoom_ThePriceOfADistantCopy(t *testing.T) {
 		t.Logf("%s: %.0f flushes a second (%.0f to %.0f), %.2f of those without", label, median(list), slices.Min(list), slices.Max(list),
 			median(list)/median(rates["no distant copy"]))
 	}
-	t.Logf("the distant copy lags by %.2f s, and at most by %.2f s", median(lags), slices.Max(lags))
+	slices.Sort(lags)
+	t.Logf("the distant copy lags by %.2f s, in one of twenty samples by %.2f s, and at most by %.2f s", median(lags), lags[len(lags)*19/20],
+		slices.Max(lags))
 }
 
 // A site with many volumes and with guests that run testdata/scribe is lost, and returns. The times are measurements.
@@ -160,7 +162,7 @@ func (r *room) eachVolume(host string, has, next int) {
 		if owner == "" {
 			v, err := asked.Get(ctx, api.KindVolume, name)
 			if err != nil || siteOf(v.Where.Owner) != "a" {
-				return fmt.Errorf("%s is at %+v: %v", name, v.Where, err)
+				return fmt.Errorf("%s is at %+v: %w", name, v.Where, err)
 			}
 			owner = v.Where.Owner
 		}
@@ -171,7 +173,7 @@ func (r *room) eachVolume(host string, has, next int) {
 		defer func() { _ = c.Close() }() // The write is flushed.
 		got := make([]byte, len(paragraph(name, has)))
 		if err := c.ReadAt(ctx, got, 0); err != nil || has > 0 && !slices.Equal(got, paragraph(name, has)) {
-			return fmt.Errorf("%s at %s has %.40q: %v", name, owner, got, err)
+			return fmt.Errorf("%s at %s has %.40q: %w", name, owner, got, err)
 		}
 		if err := c.WriteAt(ctx, paragraph(name, next), 0, 0); err != nil {
 			return err

@@ -18,8 +18,9 @@ import (
 )
 
 const (
-	// MaxMoves limits the volumes that one failback moves at the same time, and MaxMigrations the VMs.
-	MaxMoves      = 32
+	// MaxMoves limits the volumes that one failback moves at the same time.
+	MaxMoves = 32
+	// MaxMigrations limits the VMs that it moves at the same time.
 	MaxMigrations = 2
 	// catchUpPatience is how long the copies may show no progress in the log. One that is fetching renews its pin more often.
 	catchUpPatience = time.Minute
