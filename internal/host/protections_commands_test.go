@@ -235,7 +235,7 @@ var protectedCommands = []protectedCommand{
 // unprotectedCommands has the other endpoints that change something, by the reason why no protection has to be tried.
 var unprotectedCommands = map[string]string{
 	"it is a step or a dry run of a command of the table": "Acquire Claim Disconnect FitVM LibvirtHook PreviewPlacement Publish",
-	"it runs commands of the table":                       "ApplySchedule UploadImage",
+	"it runs commands of the table":                       "ApplySchedule FailBack FailOver UploadImage",
 	"it changes only a process":                           "CancelJob PauseVM RestartVM SetLibvirt StopVM Unmount",
 	"it only reads or repairs":                            "Scrub TestBackupTarget VerifyBackups",
 	"it changes only how a target is reached":             "AddBackupTarget SetBackupTarget",

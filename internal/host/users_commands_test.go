@@ -157,7 +157,7 @@ var changingCommands = []changingCommand{
 var harmlessCommands = map[string]string{
 	"it runs after each command of the table": "GC",
 	"it is a step of a command of the table":  "Disconnect Publish Acquire FitVM",
-	"it runs commands of the table":           "ApplySchedule SetPolicy SetDefault CreateSnapshots SnapshotVM",
+	"it runs commands of the table":           "ApplySchedule SetPolicy SetDefault CreateSnapshots SnapshotVM FailOver FailBack",
 	"it makes something under a free name":    "CreateVolume ImportImage UploadImage Drill",
 	"it only reads, repairs or delays":        "BackUp VerifyBackups Scrub SetLimit Maintain PreviewPlacement PreviewRename",
 	"its purpose is to end the user":          "StopVM PauseVM CancelJob RemoveUser RemoveUserToken SetRole",
