@@ -132,7 +132,7 @@ func TestPromise_ANeighbourHasTakenTheCopysPartWhenADrainEnds(t *testing.T) {
 //test:slow
 func TestPromise_ANeighbourReplacesACopyThatStaysDead(t *testing.T) {
 	t.Parallel()
-	f := (&fleet{t: t, tune: func(o *Options) { o.awayAfter = time.Second }}).open([]string{"a1", "b1", "c1"})
+	f := (&fleet{t: t, tune: func(o *Options) { o.awayAfter, o.replaceAfter = time.Second, time.Second }}).open([]string{"a1", "b1", "c1"})
 	f.grow("d1", "d2") // they do not vote, so the quorum survives the loss of one of them and of a1
 	f.volume("a1", "db", guardedAt("d"))
 	keeper := f.keeperAt("db", "d")
@@ -167,7 +167,7 @@ func TestPromise_HostsOfOneSiteTakeOverFromEachOther(t *testing.T) {
 //test:slow
 func TestPromise_AHostThatReturnsKeepsItsCopyWhileTheNewerOnesAreDown(t *testing.T) {
 	t.Parallel()
-	f := (&fleet{t: t, tune: func(o *Options) { o.awayAfter = 10 * time.Second }}).open([]string{"b1", "c1", "d1"})
+	f := (&fleet{t: t, tune: func(o *Options) { o.awayAfter, o.replaceAfter = 10*time.Second, time.Second }}).open([]string{"b1", "c1", "d1"})
 	f.grow("d2", "a1") // they do not vote, so the quorum survives the loss of a1 and of a host at site d
 	f.volume("a1", "db", guardedAt("d"))
 	keeper := f.keeperAt("db", "d")

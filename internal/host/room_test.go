@@ -255,7 +255,11 @@ func TestSite_FailsOverAndBack(t *testing.T) {
 	}
 	sure(b.Promote(ctx, "prod/db", api.Promote{}))(t) // An interrupted failover would leave the same.
 	f.wantReport(sure(b.FailOver(ctx, api.SiteFailover{From: "a", Folder: "prod"}, nil))(t), all[:4]...)
-	f.wantReport(sure(b.FailOver(ctx, api.SiteFailover{From: "a"}, nil))(t), all[4])
+	var total int64
+	f.wantReport(sure(b.FailOver(ctx, api.SiteFailover{From: "a"}, func(_, bytes int64) { total = bytes }))(t), all[4])
+	if want := sure(b.Get(ctx, api.KindVolume, "scratch"))(t).SizeBytes; total != want {
+		t.Errorf("the progress counts %d bytes, want %d", total, want)
+	}
 	f.wantStates(map[string]string{"prod/app": "running at b", "prod/db": "running at b", "prod/off": "stopped at b"})
 	f.wantBlock("b1", "prod/data", 0, 1)
 	f.flush("b1", "prod/data", 1, 2)

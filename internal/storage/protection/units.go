@@ -98,12 +98,14 @@ func (o *Outlook) unitOf(s *subject) Unit {
 	u := Unit{Name: s.name, Group: s.group, Owner: s.Owner()}
 	first := s.asked
 	o.view(s.group, func(st *meta.State) {
-		for _, v := range s.Volumes {
-			r, _ := st.Get(v.ID)
-			u.IDs, u.SizeBytes = append(u.IDs, v.ID), u.SizeBytes+r.SizeBytes
-		}
 		if vm, isVM := st.VMOf(first); isVM {
 			u.Machine, first = &vm, vm.Disks[0].Volume
+		}
+	})
+	o.view(meta.GroupNamespace, func(st *meta.State) {
+		for _, v := range s.Volumes {
+			inode, _ := st.Inode(v.ID) // The volume of a mount's file always has the largest possible size.
+			u.IDs, u.SizeBytes = append(u.IDs, v.ID), u.SizeBytes+inode.SizeBytes
 		}
 	})
 	u.Paths = []string{o.PathOf(first)}
