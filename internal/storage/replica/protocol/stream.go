@@ -57,6 +57,7 @@ type follower struct {
 	boot                          uint64 // The copy has said so in this start.
 
 	failing    bool // The last message was lost.
+	refusing   bool // The copy has refused a message, as one with a full disk does, and has got no newer position since.
 	needsEpoch bool // The copy has other writes after its position, and can follow only from a later one.
 	retryAt    time.Duration
 	attachedAt time.Duration
@@ -127,7 +128,7 @@ func (o *Owner) reviewStream(s *OwnerState, known copies) {
 	for _, f := range st.followers {
 		f.heard = o.options.Peers.Hears(f.disk)
 		if has := v.Confirmed(f.disk, known.confirmed); has.Compare(f.has) > 0 {
-			f.has, f.progressAt, f.needsEpoch, f.retryAt = has, o.now, false, 0
+			f.has, f.progressAt, f.needsEpoch, f.refusing, f.retryAt = has, o.now, false, false, 0
 			if f.failing { // The copy has fetched that position by itself.
 				o.detach(f)
 			}
@@ -175,7 +176,10 @@ func (o *Owner) attach(f *follower) {
 	}
 	st.sessions++
 	f.session, f.base, f.attachedAt = Session{st.boot, st.sessions}, start{f.has, offset}, o.now
-	f.sent, f.taken, f.syncing, f.durable, f.progressAt = offset, offset, 0, 0, o.now
+	f.sent, f.taken, f.syncing, f.durable = offset, offset, 0, 0
+	if !f.refusing { // Otherwise each new attempt would count as progress, and the guest's writes would wait for ever.
+		f.progressAt = o.now
+	}
 	f.window = max(f.window, st.end-offset) // The guest goes on, at half the copy's rate, until the copy has caught up.
 }
 
@@ -259,6 +263,7 @@ func (o *Owner) appended(e Appended) {
 		o.emit(SetTimer{f.retryAt})
 	case e.Err != nil:
 		f.needsEpoch, f.retryAt = errors.Is(e.Err, ErrDiverged) && f.has == f.base.at && f.durable == 0, o.now+PushPause
+		f.refusing = true
 		o.detach(f)
 	default:
 		o.confirm(f, e)
@@ -278,7 +283,7 @@ func (o *Owner) confirm(f *follower, e Appended) {
 		f.durable = max(f.durable, e.Taken)
 	}
 	if e.Has.Compare(f.has) > 0 {
-		f.has = e.Has
+		f.has, f.refusing = e.Has, false
 		o.set.confirmed.Add(f.disk, e.Has, o.set.committed)
 		o.emit(ReviewNow{})
 	} else if !f.member && !couldJoin && f.durable >= o.stream.answered {

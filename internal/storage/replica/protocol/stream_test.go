@@ -168,6 +168,37 @@ func TestStream_SlowsAGuestDownForACopyThatMakesProgress(t *testing.T) {
 	}
 }
 
+// TestStream_ACopyThatRefusesEverySessionDoesNotStopTheGuest has a copy with a full disk, which has just left the in-sync set.
+func TestStream_ACopyThatRefusesEverySessionDoesNotStopTheGuest(t *testing.T) {
+	owner, outside := NewOwner(options), streaming
+	outside.member = false
+	now, held, session := time.Duration(0), false, Session{}
+	step := func(e OwnerEvent) {
+		for _, action := range owner.Step(now, e) {
+			switch a := action.(type) {
+			case HoldWrites:
+				held = a.Hold
+			case Append:
+				session = a.Session
+			}
+		}
+	}
+	step(Reviewed{outside.owner()})
+	step(ChangesFollow{Fence: 1, After: at(5)})
+	for !held {
+		step(write(block))
+	}
+	for ; held; now += time.Second / 4 {
+		if now > 2*HoldPatience {
+			t.Fatalf("writes have been waiting for %s, in which the copy has refused %d sessions", now, session.Number)
+		}
+		step(Reviewed{outside.owner()})
+		step(Appended{Disk: "b1", Session: session, Err: scstore.ErrNoSpace})
+		step(TimerFired{})
+		step(write(block))
+	}
+}
+
 // TestStream_ACopyThatReturnsGetsItsBacklogOnlyAfterItHasAnswered has a guest that has written 8 MiB since the copy's position.
 func TestStream_ACopyThatReturnsGetsItsBacklogOnlyAfterItHasAnswered(t *testing.T) {
 	owner, outside := NewOwner(options), streaming
