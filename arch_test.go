@@ -87,7 +87,7 @@ var layers = map[string][]string{
 	"internal/storage/mount":        {".", "consensus/meta", "fs/block/disk", "fs/fusefs", "internal/api", "internal/storage/catalog", "internal/storage/files", "internal/base/shell", "internal/storage/guests", "internal/storage/users", "internal/base/systemd"},
 	"internal/frontend/failover": {
 		".", "consensus/meta", "internal/api", "internal/api/job", "internal/base/order", "internal/base/retry", "internal/base/shell",
-		"internal/cluster", "internal/control", "internal/storage/protection",
+		"internal/cluster", "internal/cluster/verdict", "internal/control", "internal/storage/protection",
 	},
 	"internal/frontend/members":            {".", "consensus/meta", "internal/api", "internal/cluster", "internal/base/shell", "propagate/quicnet/authority", "internal/compute/dependents", "internal/base/retry"},
 	"internal/cluster/account":             {".", "consensus/meta", "consensus/meta/accounts", "internal/api", "internal/api/caller", "internal/cluster", "internal/base/retry", "internal/base/shell", "internal/base/wallclock", "propagate/quicnet/authority"},

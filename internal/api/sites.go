@@ -122,8 +122,8 @@ type HostRemoval struct {
 func (r HostRemoval) Refusal() error {
 	if len(r.Only) > 0 {
 		err := fmt.Errorf("remove host %q: it owns, or has the only complete copy of, %d volumes: %w", r.Host, len(r.Only), scstore.ErrBusy)
-		return scstore.Hint(err, "move or promote these volumes first (%s); scstore host remove HOST --force removes the host anyway, "+
-			"and loses the data that only it has", shell.Some(r.Only))
+		return scstore.Hint(err, "move or promote these volumes first, and export or remove those that are branches (%s); "+
+			"scstore host remove HOST --force removes the host anyway, and loses the data that only it has", shell.Some(r.Only))
 	}
 	for _, d := range r.Dependents {
 		if d.Kind == DependsAddress || d.Kind == DependsClient || d.Kind == DependsReader {
@@ -318,7 +318,7 @@ type PromoteReport struct {
 
 	// Others has the reports of the other volumes of its VM, which are promoted with it.
 	Others   []PromoteReport `json:"others,omitempty"`
-	Warnings []string        `json:"warnings,omitempty"` // affinity rules that do not hold at the new host
+	Warnings []string        `json:"warnings,omitempty"` // affinity rules that do not hold at the new host, and a full disk there
 }
 
 // PreviewPlacement asks which placement a volume would get.

@@ -277,6 +277,70 @@ func TestSite_FailsOverAndBack(t *testing.T) {
 	f.wantReport(sure(b.FailBack(ctx, api.SiteFailback{To: "a"}, nil))(t))
 }
 
+//test:slow
+func TestSite_AFailoverWarnsOfASilentHostWithNewerFlushes(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "b1", "c1", "d1").grow("a1", "a2", "a3")
+	f.volume("a1", "db", api.Placement{LocalCopies: 3, DegradeAfterMs: 2000})
+	f.awaitMembers("db", 2)
+	back := f.offAndBack("a2")
+	f.flush("a1", "db", 1, 2)
+	f.awaitMembers("db", 1)
+	backWithFlush := f.offAndBack("a3")
+	f.off("a1")
+	back()
+	plan := sure(f.hosts["b1"].FailOver(t.Context(), api.SiteFailover{From: "a/a1", DryRun: true}, nil))(t)
+	if want := "db: flushed writes may be left out; to keep them all, start host a3 first"; !slices.Contains(plan.Warnings, want) {
+		t.Fatalf("the dry run warns of %q, want %q", plan.Warnings, want)
+	}
+	backWithFlush()
+	f.settle()
+	if report := sure(f.hosts["b1"].FailOver(t.Context(), api.SiteFailover{From: "a/a1"}, nil))(t); len(report.Warnings) > 0 {
+		t.Errorf("with that host, the failover warns of %q", report.Warnings)
+	}
+	f.wantBlock(f.ownerOf("db"), "db", 1, 2)
+}
+
+//test:slow
+func TestSite_AFailoverPassesOverAHostWithAFullDisk(t *testing.T) {
+	t.Parallel()
+	small := smallDisk(t)
+	tune := func(o *Options) {
+		if o.Name == "a2" {
+			o.Dir = small
+		}
+	}
+	f := (&fleet{t: t, tune: tune}).open([]string{"b1", "c1", "d1"}).grow("a1", "a2")
+	f.volume("a1", "db", api.Placement{LocalCopies: 2})
+	f.awaitMembers("db", 1)
+	f.grow("a3")
+	f.takeSpace(small, 0)
+	f.off("a1")
+	f.wantReport(sure(f.hosts["b1"].FailOver(t.Context(), api.SiteFailover{From: "a/a1"}, nil))(t), `db to "a", started false, left out false`)
+	f.awaitOwner("db", "a3")
+	f.wantBlock("a3", "db", 0, 1)
+	f.flush("a3", "db", 1, 2)
+}
+
+//test:slow
+func TestRoom_ANeighbourTakesOverEvenIfTheDistantCopyIsInSync(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "b1", "c1", "d1").grow("a1", "a2")
+	names := []string{"v1", "v2", "v3", "v4"}
+	for _, name := range names {
+		f.volume("a1", name, api.Placement{LocalCopies: 2, Sites: []string{"b"}, Mode: "sync", Failover: "auto", LeaseMs: 4000})
+	}
+	for _, name := range names {
+		f.awaitMembers(name, 2)
+		f.awaitSuccessor(name, "a2")
+	}
+	f.off("a1")
+	for _, name := range names {
+		f.awaitOwner(name, "a2")
+		f.wantBlock("a2", name, 0, 1)
+	}
+}
+
 func (f *fleet) wantStates(want map[string]string) {
 	f.t.Helper()
 	for name, state := range want {

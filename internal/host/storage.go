@@ -124,5 +124,10 @@ func (p volumePlacer) NewOwner(ctx context.Context, q volumes.HostQuery, loss vo
 	case len(c.Hosts) == 0:
 		return "", nil, c.Err()
 	}
-	return c.Disk(0), c.Hosts[0].Warnings(), nil
+	best := p.FirstWithRoom(c)
+	warnings := c.Hosts[best].Warnings()
+	if p.IsFull(c.Disk(best)) {
+		warnings = append(warnings, "the disk of host "+c.Hosts[best].Host+" is full, so writes fail there")
+	}
+	return c.Disk(best), warnings, nil
 }

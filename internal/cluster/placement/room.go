@@ -43,6 +43,17 @@ func (r *rooms) note(host meta.HostID, got api.Figures) {
 // IsFull reports whether the disk of a host was full when it last answered that question.
 func (p *Placer) IsFull(host meta.HostID) bool { return p.rooms.of(host).full }
 
+// FirstWithRoom returns the index of the best candidate whose disk is not full, unless that one breaks more rules than the best of all.
+// The ranking does not ask a host that has a copy for space, but an owner with a full disk cannot write.
+func (p *Placer) FirstWithRoom(c Choice) int {
+	for i, h := range c.Hosts {
+		if !p.IsFull(c.Disk(i)) && len(h.Breaks) <= len(c.Hosts[0].Breaks) {
+			return i
+		}
+	}
+	return 0
+}
+
 // Room returns how much data a host could take when it last answered that question; unlimited if it never has.
 func (p *Placer) Room(host meta.HostID) int64 {
 	if bytes := p.rooms.of(host).bytes; bytes != nil {

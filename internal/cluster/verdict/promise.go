@@ -58,7 +58,26 @@ func shortfall(s *Subject, w World) []Shortfall {
 			return []Shortfall{found}
 		}
 	}
+	if !wide && lacksDistantCopy(v, w) {
+		text := "it has no copy at another site, because its placement names only site %s, where its owner is; name both sites in it"
+		return []Shortfall{{Text: fmt.Sprintf(text, home)}}
+	}
 	return missingCopies(s, w)
+}
+
+// lacksDistantCopy reports whether the owner's site was named beside local copies, and so was meant for the distant one. That happens to a
+// volume that is created there after a failover. A site that is in the placement only for local copies is its stand-in.
+func lacksDistantCopy(v Volume, w World) bool {
+	home := w.Hosts[v.Owner].Site
+	if v.Placement.Local < 2 || v.Terms.StandIn == home || v.Terms.Copies > 0 {
+		return false
+	}
+	for _, h := range w.Hosts {
+		if h.Site != home && !h.Witness && !h.Removed {
+			return true
+		}
+	}
+	return false
 }
 
 // promise is what a placement says about one kind of loss.

@@ -292,12 +292,15 @@ func (t trial) hindrance(at Successor) string {
 	return ""
 }
 
+// WhyUnplaced is the reason of a verdict whose copies are only left over.
+const WhyUnplaced = "no placement keeps its copies up to date, so they may be of any age"
+
 // whyManual returns why no host takes the subject over by itself; empty if one does.
 func (t trial) whyManual(v Verdict, successor Successor) string {
 	begun := t.any(func(v Volume) bool { return v.Revoked })
 	switch {
 	case t.any(func(v Volume) bool { return v.Written && v.Placement.Mode == 0 }):
-		return "no placement keeps its copies up to date, so they may be of any age"
+		return WhyUnplaced
 	case t.any(func(v Volume) bool { return v.Protection.LeaseMs == 0 }):
 		return "failover is manual"
 	case t.any(func(v Volume) bool { return v.Protection.AcceptedMs == 0 }):

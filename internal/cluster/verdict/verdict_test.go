@@ -88,6 +88,7 @@ func noLoss(_ *verdict.Subject, v *verdict.Volume)     { v.Protection.MaxLossMs 
 func never(_ *verdict.Subject, v *verdict.Volume)      { v.Protection.DegradeMs = 0 }
 func wholeSite(_ *verdict.Subject, v *verdict.Volume)  { v.InSync = []meta.SiteID{"a", "b"} }
 func oneSite(_ *verdict.Subject, v *verdict.Volume)    { v.Placement.Sites = []meta.SiteID{"a"} }
+func unnamed(_ *verdict.Subject, v *verdict.Volume)    { v.Terms.StandIn = "a" }
 func borrows(_ *verdict.Subject, v *verdict.Volume)    { v.Borrowed = [][]meta.DiskID{disks("c1")} }
 func seed(_ *verdict.Subject, v *verdict.Volume)       { v.Guest, v.Written = false, false }
 func maintained(s *verdict.Subject, _ *verdict.Volume) { s.Maintenance = true }
@@ -220,6 +221,8 @@ func TestShortfalls(t *testing.T) {
 		"the site is promoted by hand": {with(room("a2s b1"), noLoss), "", ""},
 		"the local copy is behind":     {room("a2 b14"), "", "passing, if host a1 were lost, flushed writes would be lost"},
 		"the room has no distant copy": {with(room("a2s"), noLoss), "", "passing, if site a were lost, it would be lost"},
+		"only local copies":            {with(room("a2s"), oneSite, unnamed), "", ""},
+		"made at the distant site":     {with(room("a2s"), oneSite), "", "it has no copy at another site"},
 		"a disk without a placement":   {with(machine(meta.ModeSync, "b1s", ""), none), "", "no host would take it over: only some"},
 	} {
 		w, got := world(c.silent), ""
@@ -293,7 +296,9 @@ func TestJudge_PromisesNothingWithoutAReason(t *testing.T) {
 			if what := unfounded(&s, lost, got); what != "" {
 				t.Fatalf("without %v, %q promises %s: %+v", lost, brief(got), what, s)
 			}
-			if !s.Earlier && (got.Loss < before.Loss || got.Loss == before.Loss && got.WithinMs < before.WithinMs) {
+			// A VM whose disks are only partly in sync gives up newer writes for a common moment, as long as a host has one.
+			hadMoment := slices.ContainsFunc(s.Moments, func(m meta.Common) bool { return m.Disk == hosts[i] })
+			if !s.Earlier && !hadMoment && (got.Loss < before.Loss || got.Loss == before.Loss && got.WithinMs < before.WithinMs) {
 				t.Fatalf("the loss of %s turns %q into %q: %+v", hosts[i], brief(before), brief(got), s)
 			}
 			if after := verdict.Judge(&s, world(strings.Trim(fmt.Sprint(lost), "[]")), nil); !reflect.DeepEqual(after, got) {

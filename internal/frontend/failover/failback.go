@@ -200,7 +200,7 @@ func (f *failback) addBranches() {
 		for _, id := range u.IDs {
 			var branches []meta.Record
 			control.View(f.Log, u.Group, func(s *meta.State) {
-				branches = s.Branches(id)
+				branches = slices.DeleteFunc(s.Branches(id), func(b meta.Record) bool { return b.Life != meta.Live })
 				for _, fork := range s.Forks(id) {
 					if fork.Waiting {
 						absent = append(absent, f.outlook.Place(fork.Owner))

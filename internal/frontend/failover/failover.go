@@ -16,6 +16,7 @@ import (
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
+	"scstore/internal/cluster/verdict"
 	"scstore/internal/control"
 	"scstore/internal/storage/protection"
 )
@@ -51,6 +52,7 @@ func (s *Service) FailOver(ctx context.Context, req api.SiteFailover, progress f
 		return api.SiteReport{}, scstore.Hint(context.Cause(ctx), "repeat the command, which goes on with what is left")
 	}
 	f.addUnpublished()
+	f.report.Warnings = f.warnings.sentences()
 	f.report.TotalMs = api.Milliseconds(time.Since(began))
 	return f.report, nil
 }
@@ -58,12 +60,14 @@ func (s *Service) FailOver(ctx context.Context, req api.SiteFailover, progress f
 // failover is one run of the command.
 type failover struct {
 	*Service
-	req     api.SiteFailover
-	outlook *protection.Outlook
-	lost    []meta.HostID // These are the hosts of the place.
-	silent  []meta.HostID // These are all that do not answer.
-	units   []protection.Unit
-	report  api.SiteReport // It has an item for each of units, in their order.
+	req      api.SiteFailover
+	outlook  *protection.Outlook
+	lost     []meta.HostID // These are the hosts of the place.
+	silent   []meta.HostID // These are all that do not answer.
+	full     []string      // These are the places of the hosts whose disks are full.
+	warnings warnings
+	units    []protection.Unit
+	report   api.SiteReport // It has an item for each of units, in their order.
 }
 
 // plan finds the units. Nothing is promoted unless it succeeds.
@@ -82,6 +86,7 @@ func (f *failover) plan(ctx context.Context) (err error) {
 		return err
 	}
 	f.outlook.Refresh(ctx)
+	f.full = f.outlook.FindFull(ctx)
 	f.units = slices.DeleteFunc(f.outlook.AffectedBy(f.report.Place, f.lost), func(u protection.Unit) bool {
 		return !f.isChosen(u.Name) && (u.Machine != nil || !slices.ContainsFunc(u.Paths, f.isChosen))
 	})
@@ -216,7 +221,9 @@ func (f *failover) promote(ctx context.Context, i int) {
 	case api.OutcomeNoCopy:
 		item.Error = errorOf(noCopyError(v.Why, u.Paths[0]))
 	case api.OutcomeTakenOver, api.OutcomePromote, api.OutcomeNoMajority:
-		item.Error = errorOf(f.promoteDespiteOthers(ctx, u, item))
+		if item.Error = errorOf(f.promoteDespiteOthers(ctx, u, item)); item.Error == nil && v.Why == verdict.WhyUnplaced {
+			f.warnings.add(u.Name, v.Why)
+		}
 	}
 }
 
@@ -229,7 +236,8 @@ func noCopyError(why, path string) error {
 // promoteDespiteOthers promotes a unit, unless another host does that meanwhile.
 func (f *failover) promoteDespiteOthers(ctx context.Context, u *protection.Unit, item *api.Relocation) error {
 	req := api.Promote{To: f.req.To, DryRun: f.req.DryRun}
-	if successor := u.Verdict.Successor; req.To == "" || strings.HasPrefix(successor, req.To+"/") {
+	// If even the best host with a copy is full, the promote chooses one with room, which fetches the data.
+	if successor := u.Verdict.Successor; !slices.Contains(f.full, successor) && (req.To == "" || strings.HasPrefix(successor, req.To+"/")) {
 		req.To = successor
 	}
 	for attempt := 1; ; attempt++ {
@@ -252,7 +260,12 @@ func (f *failover) promoteDespiteOthers(ctx context.Context, u *protection.Unit,
 func (f *failover) enter(item *api.Relocation, report api.PromoteReport) error {
 	item.To, _, _ = f.outlook.Find(report.To)
 	item.LostSnapshots = nil
+	var lost []string
+	for _, d := range f.lost {
+		lost = append(lost, f.outlook.Host(d).Name)
+	}
 	for _, each := range append(report.Others, report) {
+		f.warnings.addPromote(each, lost)
 		item.LostEpochs += each.Epochs
 		for _, snapshot := range each.Snapshots {
 			item.LostSnapshots = append(item.LostSnapshots, each.Volume+"@"+snapshot)

@@ -2,6 +2,7 @@ package protection
 
 import (
 	"cmp"
+	"context"
 	"slices"
 
 	"scstore"
@@ -34,6 +35,18 @@ func (o *Outlook) NoteAnswer(d meta.HostID, answers bool) {
 	h := o.hosts[d]
 	h.Answers = answers && !h.Removed
 	o.hosts[d] = h
+}
+
+// FindFull asks the hosts that answer whether their disks are full, and returns the places of those that are.
+func (o *Outlook) FindFull(ctx context.Context) (places []string) {
+	hosts := o.answeringHosts()
+	o.Placer.RefreshRoom(ctx, hosts)
+	for _, d := range hosts {
+		if o.Placer.IsFull(d) {
+			places = append(places, o.Place(d))
+		}
+	}
+	return places
 }
 
 // HasMajority reports whether most voters of each group answer.

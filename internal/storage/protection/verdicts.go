@@ -117,11 +117,16 @@ func (o *Outlook) Refresh(ctx context.Context) {
 		})
 	}
 	if copies {
-		o.Placer.RefreshRoom(ctx, slices.DeleteFunc(slices.Collect(maps.Keys(o.hosts)), func(d meta.HostID) bool { return !o.hosts[d].Answers || o.hosts[d].Witness }))
+		o.Placer.RefreshRoom(ctx, o.answeringHosts())
 	}
 	if machines {
 		o.Placer.RefreshOffers(ctx, func(d meta.HostID) bool { return o.hosts[d].Answers })
 	}
+}
+
+// answeringHosts returns the hosts that answer and can store volumes.
+func (o *Outlook) answeringHosts() []meta.HostID {
+	return slices.DeleteFunc(slices.Collect(maps.Keys(o.hosts)), func(d meta.HostID) bool { return !o.hosts[d].Answers || o.hosts[d].Witness })
 }
 
 // judge returns the verdict on the loss of some hosts, which a place names.
