@@ -411,6 +411,31 @@ func TestPage_SaysThatAPromoteWithoutACopyLosesEverything(t *testing.T) {
 	b.look("promoted-anew")
 }
 
+func TestPage_PlacesLocalCopiesAndFailsOverALostHost(t *testing.T) {
+	s := startPageSites(t)
+	at(t, s.Sites, "fra", "volume", "create", "db", "--size", "8M")
+	at(t, s.Sites, "fra", "placement", "set", "db", "--replicas", "ams", "--mode", "sync")
+	tool(t, "qemu-io", "-f", "raw", "-c", "write -P 7 0 1M", s.Host("fra").URL("db"))
+	b := s.browse("ann")
+	b.press("Volumes", "db", "Place")
+	b.enter("Local copies", "2")
+	b.sees("dialog code", "--local-copies 2")
+	b.press("Dry run", "Place")
+	b.sees("#notes", "db was placed")
+	waitVolume(t, s.Sites, "fra", "db", func(w api.Where) bool { return w.Protection != nil && len(w.Protection.InSyncHosts) == 1 })
+	s.shows("placement get db --json", `"local_copies"`)
+
+	check(t, s.Kill("fra"))
+	b.press("Overview", "Fail over")
+	b.sees("dialog code", "site failover fra/")
+	b.press("Dry run")
+	b.sees("dialog", "db goes to ams/ams1, loses no flushed write")
+	b.look("fail-over")
+	b.press("Fail over")
+	b.sees("dialog .good", "db goes to ams/ams1")
+	tool(t, "qemu-io", "-f", "raw", "-c", "read -P 7 0 1M", "-c", "write 1M 4k", s.Host("ams").URL("db"))
+}
+
 func TestPage_PlacingKeepsWhatThePlacementHas(t *testing.T) {
 	s := startPageSites(t)
 	s.run("placement", "set", "prod/", "--copies", "2")

@@ -132,7 +132,10 @@ func missingCopies(s *Subject, w World) []Shortfall {
 			continue
 		}
 		wanted := min(v.Placement.CopiesAt(site, home), len(hosts))
-		has := countIf(hosts, func(d meta.DiskID) bool { return w.Hosts[d].Answers && s.isCopiedAt(d) })
+		has := wanted
+		for _, each := range s.Volumes { // The disks of a VM may have their copies at different hosts of a site.
+			has = min(has, countIf(hosts, func(d meta.DiskID) bool { return w.Hosts[d].Answers && each.isCopiedAt(d) }))
+		}
 		if has >= wanted {
 			continue
 		}
@@ -154,12 +157,10 @@ func missingCopies(s *Subject, w World) []Shortfall {
 	return []Shortfall{{Text: fmt.Sprintf("it has %d of its %d copies, because %s", placed, v.Terms.Copies, why)}}
 }
 
-// isCopiedAt reports whether a host has all volumes, and is in sync for those that ask for that.
-func (s *Subject) isCopiedAt(d meta.DiskID) bool {
-	return !s.any(func(v Volume) bool {
-		return !slices.ContainsFunc(v.Replicas, func(r meta.Replica) bool {
-			return r.Disk == d && len(r.Holds) > 0 && (r.Synced || v.Placement.ModeAt(r.Site) != meta.ModeSync)
-		})
+// isCopiedAt reports whether a host has the volume, and is in sync if the placement asks for that.
+func (v Volume) isCopiedAt(d meta.DiskID) bool {
+	return slices.ContainsFunc(v.Replicas, func(r meta.Replica) bool {
+		return r.Disk == d && len(r.Holds) > 0 && (r.Synced || v.Placement.ModeAt(r.Site) != meta.ModeSync)
 	})
 }
 

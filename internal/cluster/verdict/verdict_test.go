@@ -110,6 +110,12 @@ func room(copies string) verdict.Subject {
 	})
 }
 
+func secondDiskAtB2(s *verdict.Subject, v *verdict.Volume) {
+	second := with(room("a2s b2"), noLoss).Volumes[0]
+	second.ID, v.Guest = scstore.VolumeID{2}, false
+	s.Volumes = append(s.Volumes, second)
+}
+
 func snapshot(_ *verdict.Subject, v *verdict.Volume) {
 	v.Snapshots = []verdict.Snapshot{{Name: "old", Holders: disks("a1 b1")}, {Name: "new", Holders: disks("a1")}}
 }
@@ -221,6 +227,7 @@ func TestShortfalls(t *testing.T) {
 		"the site is promoted by hand": {with(room("a2s b1"), noLoss), "", ""},
 		"the local copy is behind":     {room("a2 b14"), "", "passing, if host a1 were lost, flushed writes would be lost"},
 		"the room has no distant copy": {with(room("a2s"), noLoss), "", "passing, if site a were lost, it would be lost"},
+		"disks at different hosts":     {with(room("a2s b1"), noLoss, secondDiskAtB2, moment), "", ""},
 		"only local copies":            {with(room("a2s"), oneSite, unnamed), "", ""},
 		"made at the distant site":     {with(room("a2s"), oneSite), "", "it has no copy at another site"},
 		"a disk without a placement":   {with(machine(meta.ModeSync, "b1s", ""), none), "", "no host would take it over: only some"},
