@@ -118,9 +118,9 @@ var protectedCommands = []protectedCommand{
 	}},
 	{"SetPlacement", previews, func(ctx context.Context, p *protected, dry bool) (any, error) {
 		if dry {
-			return p.PreviewPlacement(ctx, p.disk, api.PreviewPlacement{Placement: new(neverDegrading("c"))})
+			return p.PreviewPlacement(ctx, p.disk, api.PreviewPlacement{Placement: new(p.strongPlacement("c"))})
 		}
-		return p.SetPlacement(ctx, p.disk, neverDegrading("c"))
+		return p.SetPlacement(ctx, p.disk, p.strongPlacement("c"))
 	}},
 	{"UnsetPlacement", previews | setsPlacement, func(ctx context.Context, p *protected, dry bool) (any, error) {
 		if dry {
@@ -129,7 +129,7 @@ var protectedCommands = []protectedCommand{
 		return p.UnsetPlacement(ctx, p.disk)
 	}},
 	{"SetDefault", previews, func(ctx context.Context, p *protected, dry bool) (any, error) {
-		return p.SetDefault(ctx, api.SetDefault{Folder: p.safe, Placement: new(neverDegrading("c")), DryRun: dry})
+		return p.SetDefault(ctx, api.SetDefault{Folder: p.safe, Placement: new(p.strongPlacement("c")), DryRun: dry})
 	}},
 	{"SetHistory of the folder above", previews, func(ctx context.Context, p *protected, dry bool) (any, error) {
 		return p.SetHistory(ctx, api.SetHistory{Name: p.dir, Policy: &api.HistoryPolicy{KeepMs: briefest.Milliseconds()}, DryRun: dry})

@@ -109,8 +109,8 @@ func (p *protected) firstDisk() string {
 
 func (p *protected) survey() safeguardtest.Survey { return safeguardtest.Await(p.t, p.Client, p.dir) }
 
-func (p *protected) strongPlacement() api.Placement {
-	placement := neverDegrading("b")
+func (p *protected) strongPlacement(site string) api.Placement {
+	placement := neverDegrading(site)
 	if p.local {
 		placement.LocalCopies = 2
 	}
@@ -128,7 +128,7 @@ func (p *protected) build() {
 	}
 	p.disk, p.vm = home+"disk", home+"vm"
 	sure(p.CreateProject(ctx, api.SetProject{Name: strings.TrimSuffix(p.dir, "/")}))(p.t)
-	p.f.setDefault(p.safe, new(p.strongPlacement()))
+	p.f.setDefault(p.safe, new(p.strongPlacement("b")))
 	p.f.setDefault(p.weak, &api.Placement{Sites: []string{"b"}})
 	p.f.folderPolicies(p.safe, longRetention)
 	p.f.folderPolicies(p.weak, briefest)
@@ -144,7 +144,7 @@ func (p *protected) build() {
 		p.f.vm("a1", api.CreateVM{Name: p.vm, Volumes: disks})
 	}
 	if p.origin != fromFolder {
-		sure(p.SetPlacement(ctx, p.firstDisk(), p.strongPlacement()))(p.t)
+		sure(p.SetPlacement(ctx, p.firstDisk(), p.strongPlacement("b")))(p.t)
 		p.f.folderPolicies(p.family(), longRetention)
 	}
 	p.givePast()

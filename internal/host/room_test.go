@@ -88,6 +88,16 @@ func TestRoom_ALostHostLosesNothingAndTheDistantCopyIsAsynchronous(t *testing.T)
 	f.wantBlock(f.hostOf("prod/vm"), "prod/disk2", 1, 3)
 }
 
+func TestRoom_APlacementThatLeavesOutTheLocalCopiesWarns(t *testing.T) {
+	t.Parallel()
+	f := newFleet(t, "a1", "b1", "a2")
+	f.volume("a1", "db", api.Placement{LocalCopies: 2, Sites: []string{"b"}})
+	got := sure(f.any().SetPlacement(t.Context(), "db", api.Placement{Sites: []string{"b"}, Mode: "sync"}))(t)
+	if want := "there are fewer local copies now; to keep them, add --local-copies 2"; !slices.Contains(got.Warnings, want) {
+		t.Errorf("the warnings are %q, want %q", got.Warnings, want)
+	}
+}
+
 //test:slow
 func TestRoom_FlushesGoOnWithTwoCopiesAndNeverWithOne(t *testing.T) {
 	t.Parallel()

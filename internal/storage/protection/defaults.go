@@ -131,7 +131,7 @@ func (pl *planning) apply(ctx context.Context, folder string, out *api.Default) 
 				if ops[0].Terms.Copies == 1 && f.now[0].Copies() {
 					stripped = append(stripped, path)
 				}
-				if note := describeReplacement(f.now[0], ops[0].placed(), pl.homes[f.Owner]); note != "" {
+				for _, note := range describeChange(f.now[0], ops[0].placed(), pl.homes[f.Owner]) {
 					notes[note] = append(notes[note], path)
 				}
 				if !out.DryRun {

@@ -65,9 +65,7 @@ func (p *Planner) decide(ctx context.Context, r meta.Record, g meta.GroupID, nam
 	}
 	if r.Kind == meta.KindVolume {
 		d.next = f.keepUntilReplaced(d.next, c.home, 0)
-		if note := describeReplacement(f.now[0], d.next, c.home); note != "" {
-			d.warnings = append(d.warnings, note)
-		}
+		d.warnings = append(d.warnings, describeChange(f.now[0], d.next, c.home)...)
 	}
 	if len(f.IDs) > 1 {
 		d.warnings = append(d.warnings, fmt.Sprintf("%d volumes of its VM have this placement now", len(f.IDs)))

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
+	"fmt"
 	"slices"
 	"strings"
 
@@ -223,4 +224,15 @@ func describeReplacement(now, next placed, home meta.SiteID) string {
 			" excludes other sites; --local-copies keeps both"
 	}
 	return ""
+}
+
+// describeChange returns the warnings about the copies of a volume that gets another placement.
+func describeChange(now, next placed, home meta.SiteID) (notes []string) {
+	if note := describeReplacement(now, next, home); note != "" {
+		notes = append(notes, note)
+	}
+	if next.Copies() && now.Local > max(next.Local, 1) {
+		notes = append(notes, fmt.Sprintf("there are fewer local copies now; to keep them, add --local-copies %d", now.Local))
+	}
+	return notes
 }
