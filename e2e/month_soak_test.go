@@ -38,8 +38,8 @@ const (
 	historyKeep  = "4m"
 )
 
-// A cluster of three sites and four hosts with small disks begins with release 0.4, is upgraded host by host, and then meets everyday commands
-// and faults at random. Nobody repairs anything. Clients write and verify all the time: those of TestVerdict_IsWhatHappens by NBD
+// A cluster of three sites and four hosts with small disks begins with release 0.4, is upgraded host by host, and then meets everyday
+// commands and faults at random. Nobody repairs anything. Clients write and verify all the time: those of TestVerdict_IsWhatHappens by NBD
 // and through mounts, and testdata/scribe in a VM of scstore and in a domain of libvirt.
 //
 // After each step the cluster has to become healthy. In the end everything is purged, and the hosts must not use more than they do
@@ -48,7 +48,9 @@ func TestMonth_InTheLife(t *testing.T) {
 	m := startMonth(t)
 	m.upgrade()
 	m.isUpgraded = true
-	m.setDefault(api.Placement{Sites: []string{"a", "b"}, LocalCopies: 2, Mode: "async", Failover: "auto", DegradeAfterMs: 5000, LeaseMs: 16_000})
+	m.setDefault(api.Placement{
+		Sites: []string{"a", "b"}, LocalCopies: 2, Mode: "async", Failover: "auto", DegradeAfterMs: 5000, LeaseMs: 16_000,
+	})
 	for end := time.Now().Add(*monthFor); time.Now().Before(end); {
 		m.stage++
 		kind := m.takeStep()

@@ -55,7 +55,8 @@ func TestRelease_LocalCopiesWaitForTheLastHost(t *testing.T) {
 	run(t, c.hosts["a1"], "placement", "set", "local", "--replicas", "b")
 	local := []string{"placement", "set", "local", "--local-copies", "3", "--replicas", "b"}
 	for i, host := range c.names {
-		if _, err := c.hosts["a1"].Run(t.Context(), local...); i > 0 && (err == nil || !strings.Contains(err.Error(), "runs an earlier release")) {
+		_, err := c.hosts["a1"].Run(t.Context(), local...)
+		if i > 0 && (err == nil || !strings.Contains(err.Error(), "runs an earlier release")) {
 			t.Errorf("local copies before %s is upgraded: %v", host, err)
 		}
 		check(t, c.hosts[host].Stop())

@@ -54,7 +54,8 @@ func TestRoom_ThePriceOfADistantCopy(t *testing.T) {
 				}
 			}
 		})
-		got, err := bench.Load(t.Context(), bench.LoadOptions{URL: s.Host("a1").URL(name), QueueDepth: 1, FlushEvery: 1, Duration: 8 * time.Second})
+		load := bench.LoadOptions{URL: s.Host("a1").URL(name), QueueDepth: 1, FlushEvery: 1, Duration: 8 * time.Second}
+		got, err := bench.Load(t.Context(), load)
 		stop()
 		watching.Wait()
 		check(t, err)
@@ -75,8 +76,8 @@ func TestRoom_ThePriceOfADistantCopy(t *testing.T) {
 			median(list)/median(rates["no distant copy"]))
 	}
 	slices.Sort(lags)
-	t.Logf("the distant copy lags by %.2f s, in one of twenty samples by %.2f s, and at most by %.2f s", median(lags), lags[len(lags)*19/20],
-		slices.Max(lags))
+	t.Logf("the distant copy lags by %.2f s, in one of twenty samples by %.2f s, and at most by %.2f s",
+		median(lags), lags[len(lags)*19/20], slices.Max(lags))
 }
 
 // A site with many volumes and with guests that run testdata/scribe is lost, and returns. The times are measurements.
@@ -103,7 +104,8 @@ func TestRoom_ASiteFailsOverAndBack(t *testing.T) {
 	r.eachVolume("b1", 1, 2)
 	t.Logf("all volumes were read and written %.1f s after the command began", time.Since(began).Seconds())
 	away := r.records("b1")
-	t.Logf("the guests had verified their disks after %.1f s; they were at the records %v, and are at %v", time.Since(began).Seconds(), before, away)
+	t.Logf("the guests had verified their disks after %.1f s; they were at the records %v, and are at %v",
+		time.Since(began).Seconds(), before, away)
 
 	wan := func() uint64 { return r.s.Bytes("b1", "a1") + r.s.Bytes("b1", "a2") }
 	sent := wan()
@@ -112,7 +114,8 @@ func TestRoom_ASiteFailsOverAndBack(t *testing.T) {
 	}
 	began = time.Now()
 	report = siteReport(t, r.s, "b1", "failback", "a")
-	t.Logf("the failback took %.1f s, sent %d MiB and left %d branches", time.Since(began).Seconds(), (wan()-sent)/mib, len(report.Branches))
+	t.Logf("the failback took %.1f s, sent %d MiB and left %d branches",
+		time.Since(began).Seconds(), (wan()-sent)/mib, len(report.Branches))
 	for i, record := range r.records("a1") {
 		if vm := r.vm("a1", i); record < away[i] || siteOf(vm.Host) != "a" || vm.Restarts > 0 {
 			t.Errorf("guest %d is at record %d at %s after %d restarts, and was at %d", i, record, vm.Host, vm.Restarts, away[i])
@@ -189,8 +192,8 @@ func (r *room) startGuests() {
 		for _, disk := range []string{"-0", "-1"} {
 			at(r.t, r.s, host, "volume", "create", name+disk, "--size", "32M")
 		}
-		at(r.t, r.s, host, "vm", "create", name, "--volume", name+"-0", "--volume", name+"-1", "--start-order", fmt.Sprint(1+i/4), "--memory", "96M",
-			"--kernel", r.dir+"/kernel", "--initrd", r.dir+"/initrd", "--append", "console=ttyS0 quiet no_timer_check")
+		at(r.t, r.s, host, "vm", "create", name, "--volume", name+"-0", "--volume", name+"-1", "--start-order", fmt.Sprint(1+i/4),
+			"--memory", "96M", "--kernel", r.dir+"/kernel", "--initrd", r.dir+"/initrd", "--append", "console=ttyS0 quiet no_timer_check")
 		at(r.t, r.s, host, "vm", "start", name)
 	}
 }
@@ -248,6 +251,7 @@ func (r *room) listen(c *api.Client, name string) (record int, err error) {
 
 func (r *room) awaitDistantCopies() {
 	testkit.Wait{Limit: 10 * time.Minute, Every: time.Second}.Until(r.t, "site b has all writes", func() bool {
-		return metric(r.t, r.s.Folder("a1"), "scstore_replica_lag_seconds")+metric(r.t, r.s.Folder("a2"), "scstore_replica_lag_seconds") == 0
+		const lag = "scstore_replica_lag_seconds"
+		return metric(r.t, r.s.Folder("a1"), lag)+metric(r.t, r.s.Folder("a2"), lag) == 0
 	})
 }

@@ -111,7 +111,8 @@ func (w *trial) loseTwoHosts(dice *rand.Rand) {
 	v := w.wards[dice.IntN(len(w.wards))]
 	where, err := w.where(w.ctx, v.host, v)
 	check(w.t, err)
-	b := &blow{place: "a/two hosts", how: killed, majority: true, hosts: []string{v.host, hostOf(where.Protection.InSyncHosts[dice.IntN(2)])}}
+	member := hostOf(where.Protection.InSyncHosts[dice.IntN(2)])
+	b := &blow{place: "a/two hosts", how: killed, majority: true, hosts: []string{v.host, member}}
 	w.strike(b)
 	w.all(func(v *ward) error {
 		return w.expectAfterLoss(v, func() api.Verdict {

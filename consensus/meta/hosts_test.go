@@ -109,7 +109,8 @@ func TestHosts_GoAlongToAnotherGroup(t *testing.T) {
 		made(t, to, meta.AdmitDisk{Disk: d, Site: site})
 	}
 	made(t, to, meta.Import{From: from.Group(), N: 1, Record: exported}, meta.Activate{ID: volumeID(1), N: 1})
-	if p, _ := reopen(t, to).PlacementOf(volumeID(1)); p.Local != 3 || !replicaAt(to, 1, diskA2).Synced || !replicaAt(to, 1, diskA3).Synced {
+	p, _ := reopen(t, to).PlacementOf(volumeID(1))
+	if p.Local != 3 || !replicaAt(to, 1, diskA2).Synced || !replicaAt(to, 1, diskA3).Synced {
 		t.Errorf("the volume has arrived with %+v and %+v", p, to.Replicas(volumeID(1)))
 	}
 }

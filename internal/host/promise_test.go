@@ -167,7 +167,8 @@ func TestPromise_HostsOfOneSiteTakeOverFromEachOther(t *testing.T) {
 //test:slow
 func TestPromise_AHostThatReturnsKeepsItsCopyWhileTheNewerOnesAreDown(t *testing.T) {
 	t.Parallel()
-	f := (&fleet{t: t, tune: func(o *Options) { o.awayAfter, o.replaceAfter = 10*time.Second, time.Second }}).open([]string{"b1", "c1", "d1"})
+	tune := func(o *Options) { o.awayAfter, o.replaceAfter = 10*time.Second, time.Second }
+	f := (&fleet{t: t, tune: tune}).open([]string{"b1", "c1", "d1"})
 	f.grow("d2", "a1") // they do not vote, so the quorum survives the loss of a1 and of a host at site d
 	f.volume("a1", "db", guardedAt("d"))
 	keeper := f.keeperAt("db", "d")

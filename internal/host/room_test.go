@@ -36,7 +36,8 @@ func (f *fleet) members(name string) (hosts []string) {
 // awaitMembers waits until flushes wait for so many hosts, all of which are switched on.
 func (f *fleet) awaitMembers(name string, n int) (hosts []string) {
 	f.t.Helper()
-	testkit.Wait{Explain: func() { f.t.Logf("the members are %v", hosts) }}.Until(f.t, fmt.Sprint(name, " has ", n, " members"), func() bool {
+	explain := func() { f.t.Logf("the members are %v", hosts) }
+	testkit.Wait{Explain: explain}.Until(f.t, fmt.Sprint(name, " has ", n, " members"), func() bool {
 		hosts = f.members(name)
 		return len(hosts) == n && !slices.ContainsFunc(hosts, func(host string) bool { return !slices.Contains(f.on(), host) })
 	})
@@ -149,7 +150,9 @@ func TestRoom_AHostHasTimeToReturnBeforeItIsReplaced(t *testing.T) {
 			})
 			f.volume("a1", "new", api.Placement{LocalCopies: 3})
 			f.awaitMembers("new", 2) // A replacement for db would have had as much time.
-			f.awaitVerdict("db", "status misses the copy", func(v *api.IfLost) bool { return strings.Contains(v.Shortfall, "2 of its 3 copies") })
+			f.awaitVerdict("db", "status misses the copy", func(v *api.IfLost) bool {
+				return strings.Contains(v.Shortfall, "2 of its 3 copies")
+			})
 			if copies := sure(f.any().Placement(t.Context(), "db"))(t).Copies; len(copies) != 3 {
 				t.Errorf("the copy was replaced at once: %+v", copies)
 			}
@@ -326,7 +329,8 @@ func TestSite_AFailoverPassesOverAHostWithAFullDisk(t *testing.T) {
 	f.grow("a3")
 	f.takeSpace(small, 0)
 	f.off("a1")
-	f.wantReport(sure(f.hosts["b1"].FailOver(t.Context(), api.SiteFailover{From: "a/a1"}, nil))(t), `db to "a", started false, left out false`)
+	report := sure(f.hosts["b1"].FailOver(t.Context(), api.SiteFailover{From: "a/a1"}, nil))(t)
+	f.wantReport(report, `db to "a", started false, left out false`)
 	f.awaitOwner("db", "a3")
 	f.wantBlock("a3", "db", 0, 1)
 	f.flush("a3", "db", 1, 2)

@@ -106,7 +106,8 @@ func (l Losses) compareBackups(was, is Profile) {
 func (l Losses) noteSharing(was, is Profile) {
 	switch {
 	case is.FirstDisk.IsZero() || was.Path != is.Path:
-	case was.Placement.Mode == meta.ModeAsync && !was.Placement.Waits() && is.Placement.Waits() && is.Placement.Failover == meta.FailoverAuto:
+	case was.Placement.Mode == meta.ModeAsync && !was.Placement.Waits() &&
+		is.Placement.Waits() && is.Placement.Failover == meta.FailoverAuto:
 		l.add(is.Path, "flushes of ", " wait for the copies from now on, because the disks of a VM with automatic failover share one mode")
 	case strings.HasPrefix(was.PlacementSource, "the default") && is.PlacementSource == "that of "+is.Path:
 		l.add(is.Path, "the inherited placement of ", " becomes its own, because that of the VM is weaker")

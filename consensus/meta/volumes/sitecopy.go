@@ -72,8 +72,9 @@ func (s *State) firstAlike(v *volume) *volume {
 	if len(ids) == 0 {
 		return v
 	}
-	first, p := s.records[ids[0]], v.placement
-	if q := first.placement; first.Holder == v.Holder && slices.Equal(q.Sites, p.Sites) && q.Local == p.Local && slices.Equal(q.Extra, p.Extra) {
+	first := s.records[ids[0]]
+	p, q := v.placement, first.placement
+	if first.Holder == v.Holder && slices.Equal(q.Sites, p.Sites) && q.Local == p.Local && slices.Equal(q.Extra, p.Extra) {
 		return first
 	}
 	return v

@@ -73,7 +73,9 @@ func (f *failback) plan(ctx context.Context) (err error) {
 	if f.report.Place, f.hosts, err = f.outlook.Find(f.req.To); err != nil {
 		return err
 	}
-	f.up = slices.DeleteFunc(slices.Clone(f.hosts), func(d meta.HostID) bool { return !f.outlook.Host(d).Answers || f.outlook.Host(d).Witness })
+	f.up = slices.DeleteFunc(slices.Clone(f.hosts), func(d meta.HostID) bool {
+		return !f.outlook.Host(d).Answers || f.outlook.Host(d).Witness
+	})
 	if len(f.up) == 0 {
 		return scstore.Hint(fmt.Errorf("it has no host that answers and can take volumes: %w", scstore.ErrUnreachable),
 			"start its hosts; after a recovery of the cluster they have to join again")

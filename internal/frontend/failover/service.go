@@ -78,7 +78,8 @@ func (s *Service) survey(ctx context.Context) (outlook *protection.Outlook, sile
 // sortUnits puts the VMs first, in their start order, and then the other volumes by name.
 func sortUnits(units []protection.Unit) {
 	slices.SortFunc(units, func(a, b protection.Unit) int {
-		return cmp.Or(order.TrueFirst(a.Machine != nil, b.Machine != nil), cmp.Compare(turnOf(&a), turnOf(&b)), strings.Compare(a.Name, b.Name))
+		return cmp.Or(order.TrueFirst(a.Machine != nil, b.Machine != nil), cmp.Compare(turnOf(&a), turnOf(&b)),
+			strings.Compare(a.Name, b.Name))
 	})
 }
 

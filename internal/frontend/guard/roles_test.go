@@ -81,7 +81,8 @@ var leastRoles = map[string]string{
 		"RemoveVM Rename PreviewRename Resize Rollback SetPlacement UnsetPlacement StartVM StopVM PauseVM PreviewPlacement",
 	"cluster reader": "HostChart LocalUsers VolumeWriters Dependents Measure FitVM Offers Status Traffic",
 	"cluster operator": "FailBack FailOver " +
-		"Maintain ApplySchedule DrainHost AttachAddress SetRouting SetGateway CreateNetwork Doctor Evacuation Expose GC RemoveNetwork Scrub Unexpose",
+		"Maintain ApplySchedule DrainHost AttachAddress SetRouting SetGateway CreateNetwork Doctor Evacuation Expose GC " +
+		"RemoveNetwork Scrub Unexpose",
 	"cluster admin": "LibvirtHook SetLibvirt Acquire AddDemand AddAddress RemoveAddress AddUser AttachPort Certify Claim Disconnect CreateProject Mount NewToken NewUserToken Publish RemoveHost RemoveProject RemoveSite RemoveToken " +
 		"AddBackupTarget SetBackupTarget TestBackupTarget RemoveBackupTarget RemoveBackups RemoveUser SetPassword SetProject SetRole Tokens Unmount",
 }

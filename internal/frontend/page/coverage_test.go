@@ -62,7 +62,8 @@ func requestedRoutes(t *testing.T) map[string]bool {
 	for _, endpoint := range api.Endpoints() {
 		routes.Handle(endpoint.Route, http.NotFoundHandler())
 	}
-	requests := regexp.MustCompile(`(?:[^.\w](get|job|beginJob|upload)\(|call\('(\w+)', )(?:path)?['` + "`" + `]((?:[\w/-]|\$\{[^{}]*\})+)['?` + "`]")
+	requests := regexp.MustCompile(`(?:[^.\w](get|job|beginJob|upload)\(|call\('(\w+)', )(?:path)?['` + "`" +
+		`]((?:[\w/-]|\$\{[^{}]*\})+)['?` + "`]")
 	modules(t, func(name, text string) {
 		for _, m := range requests.FindAllStringSubmatch(text, -1) {
 			method := map[string]string{"get": "GET", "job": "POST", "beginJob": "POST", "upload": "PUT", "": m[2]}[m[1]]

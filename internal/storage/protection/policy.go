@@ -70,7 +70,8 @@ func (p *Policy) setLocal(req api.Placement) (onlyLocal bool, err error) {
 	what, hint := "", ""
 	switch {
 	case n < 0 || n > meta.MaxCopies:
-		what, hint = fmt.Sprint(n, " local copies"), fmt.Sprint("choose a number from 1 to ", meta.MaxCopies, ", including the owner's copy")
+		what = fmt.Sprint(n, " local copies")
+		hint = fmt.Sprint("choose a number from 1 to ", meta.MaxCopies, ", including the owner's copy")
 	case byNumber && req.CopyCount < n:
 		what = fmt.Sprintf("%d copies in all, but %d local ones", req.CopyCount, n)
 		hint = "--copies includes the local copies: add one for each further site, or name the sites with --replicas"
@@ -120,7 +121,8 @@ func (p *Policy) setTiming(req api.Placement) error {
 	what, hint := "", ""
 	switch {
 	case !sync && req.DegradeAfterMs != 0:
-		what, hint = "a degrade timeout requires sync mode or local copies", "run scstore placement set with --mode sync, or without --degrade-after"
+		what = "a degrade timeout requires sync mode or local copies"
+		hint = "run scstore placement set with --mode sync, or without --degrade-after"
 	case !auto && (req.LeaseMs != 0 || req.MaxLossMs != 0):
 		what, hint = "a lease or a maximum loss requires automatic failover", "run scstore placement set with --failover auto, or without --lease and --max-loss"
 	case auto && !sync && p.Mode == meta.ModeLazy:
@@ -226,8 +228,8 @@ func (p placed) policy() Policy {
 func (p placed) equal(o placed) bool { return p.equalInLog(o) && p.replacement.equal(o.replacement) }
 
 func (p placed) equalInLog(o placed) bool {
-	sameHosts := p.Local == o.Local && slices.Equal(p.Extra, o.Extra)
-	return sameHosts && slices.Equal(p.Sites, o.Sites) && p.Mode == o.Mode && p.Failover == o.Failover && p.timing == o.timing && p.terms == o.terms
+	sameHosts := p.Local == o.Local && slices.Equal(p.Extra, o.Extra) && slices.Equal(p.Sites, o.Sites)
+	return sameHosts && p.Mode == o.Mode && p.Failover == o.Failover && p.timing == o.timing && p.terms == o.terms
 }
 
 func (p placed) op(id scstore.VolumeID) meta.PlaceVolume {

@@ -104,7 +104,8 @@ func TestParsePolicy_RefusesLocalCopiesThatContradictTheRest(t *testing.T) {
 		"but no loss is allowed":    {LocalCopies: 1, Sites: []string{"b"}, Failover: "auto"},
 		"sync mode or local copies": {LocalCopies: 1, Sites: []string{"b"}, DegradeAfterMs: 5000},
 	} {
-		if _, err := ParsePolicy(req, []meta.Site{{Name: "b"}}); !errors.Is(err, scstore.ErrInvalid) || !strings.Contains(err.Error(), want) {
+		_, err := ParsePolicy(req, []meta.Site{{Name: "b"}})
+		if !errors.Is(err, scstore.ErrInvalid) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%+v: got %v, want %q", req, err, want)
 		}
 	}
@@ -153,7 +154,8 @@ func FuzzDecodePolicy(f *testing.F) {
 			return
 		}
 		next := choice{home: "a", sites: sitesOf("a b")}.resolve(p, true)
-		if err := (meta.Command{Op: next.op(scstore.VolumeID{1}).Entry()}).Validate(); err != nil || !slices.Contains(modes, p.Describe().Mode) {
+		err := meta.Command{Op: next.op(scstore.VolumeID{1}).Entry()}.Validate()
+		if err != nil || !slices.Contains(modes, p.Describe().Mode) {
 			t.Errorf("%s gives %+v: %v", text, next, err)
 		}
 	})

@@ -126,15 +126,17 @@ func (o *Outlook) Refresh(ctx context.Context) {
 
 // answeringHosts returns the hosts that answer and can store volumes.
 func (o *Outlook) answeringHosts() []meta.HostID {
-	return slices.DeleteFunc(slices.Collect(maps.Keys(o.hosts)), func(d meta.HostID) bool { return !o.hosts[d].Answers || o.hosts[d].Witness })
+	all := slices.Collect(maps.Keys(o.hosts))
+	return slices.DeleteFunc(all, func(d meta.HostID) bool { return !o.hosts[d].Answers || o.hosts[d].Witness })
 }
 
 // judge returns the verdict on the loss of some hosts, which a place names.
 func (o *Outlook) judge(s *subject, place string, lost []meta.HostID) api.Verdict {
 	got := verdict.Judge(&s.Subject, o.world(s.group), lost)
 	out := api.Verdict{
-		Name: s.name, VM: s.Machine != nil, Owner: o.Place(s.Owner()), Lost: place, Outcome: outcomes[got.Outcome], Successor: o.Place(got.Successor),
-		Loss: losses[got.Loss], WithinMs: got.WithinMs, Why: got.Why, Torn: got.Torn, Boots: got.Boots, Hindrance: got.Hindrance,
+		Name: s.name, VM: s.Machine != nil, Owner: o.Place(s.Owner()), Lost: place, Outcome: outcomes[got.Outcome],
+		Successor: o.Place(got.Successor), Loss: losses[got.Loss], WithinMs: got.WithinMs, Why: got.Why,
+		Torn: got.Torn, Boots: got.Boots, Hindrance: got.Hindrance,
 	}
 	for _, snap := range got.Snapshots[:min(len(got.Snapshots), api.MaxVerdictSnapshots)] {
 		out.LostSnapshots = append(out.LostSnapshots, cmp.Or(o.pathOf(snap.Volume), snap.Volume.String())+"@"+snap.Name)

@@ -44,7 +44,8 @@ func newMetrics(reg prometheus.Registerer, s *Set) *metrics {
 			saved("digest", func(s propagate.Savings) uint64 { return s.Digest }), saved("compression", func(s propagate.Savings) uint64 { return s.Compression }),
 			gauge("index_bytes", "Memory of the index that finds blocks by their digest.", func() float64 { return float64(s.stock.Index.Bytes()) }))
 		reg.MustRegister(m.jumps, m.failed, m.seals, m.received, m.served, m.evicted, m.fetch,
-			gauge("lag_seconds", "Age of the oldest write of a volume written here that is not known to be at another host, or at another site if it has local copies too.", s.lag),
+			gauge("lag_seconds", "Age of the oldest write of a volume written here that is not known to be at another host, "+
+				"or at another site if it has local copies too.", s.lag),
 			gauge("rebuilds", "First copies of volumes that this host is fetching, or has yet to fetch.", func() float64 {
 				now := Rebuilds(s)
 				return float64(now.Running + now.Waiting)

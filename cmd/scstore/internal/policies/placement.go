@@ -59,7 +59,8 @@ func newPlacementSet(e *cli.Env) *cobra.Command {
 	var degrade, lease, maxLoss time.Duration
 	dryRun := false
 	cmd := &cobra.Command{
-		Use:   "set (VOL | FOLDER/) [--replicas SITE,... | --copies N] [--local-copies N] [--mode async|sync|lazy] [--failover manual|auto]",
+		Use: "set (VOL | FOLDER/) [--replicas SITE,... | --copies N] [--local-copies N] " +
+			"[--mode async|sync|lazy] [--failover manual|auto]",
 		Short: "choose the sites that keep copies of a volume, or of all volumes in a folder",
 		Long:  placementSetHelp,
 		Args:  cli.ExactArgs("VOL"),

@@ -31,7 +31,8 @@ func PlacedWhole(v *View, h *Here) bool {
 		return false
 	}
 	mine, _ := v.Mine()
-	return mine.Synced || v.Transient || !h.OnePerSite || slices.ContainsFunc(v.Keepers(), func(d meta.DiskID) bool { return h.leads(v, d) })
+	isBehind := func(d meta.DiskID) bool { return h.leads(v, d) }
+	return mine.Synced || v.Transient || !h.OnePerSite || slices.ContainsFunc(v.Keepers(), isBehind)
 }
 
 // KeepsPlace reports whether the copy of a host that is away is worth waiting for, instead of being replaced at once. It is not if flushes

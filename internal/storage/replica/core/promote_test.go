@@ -90,7 +90,8 @@ func TestChoose_PrefersCopiesInSyncToAnOlderMoment(t *testing.T) {
 		for n := byte(1); n <= members; n++ {
 			const firstStart = 1 << 32 // A report has the number of its host's start in the upper half of its own.
 			head, seq := g.record(n).Head, firstStart+uint64(n)
-			g.do(meta.Complete{Disk: "a1", Seq: seq, ID: id(n), Position: head}, meta.Complete{Disk: "a2", Seq: seq, ID: id(n), Position: head})
+			g.do(meta.Complete{Disk: "a1", Seq: seq, ID: id(n), Position: head})
+			g.do(meta.Complete{Disk: "a2", Seq: seq, ID: id(n), Position: head})
 			g.do(meta.JoinMember{ID: id(n), Fence: 1, Disk: "a2", Head: head, OwnerBoot: 1, DiskBoot: 1})
 		}
 		got := Choose(g.State, id(1), []meta.DiskID{"a2", "b1"}, nil)

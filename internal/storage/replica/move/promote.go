@@ -214,8 +214,8 @@ func (p *promotion) read(ctx context.Context) error {
 	return scstore.ErrNotFound
 }
 
-// likelyGroupsFirst returns the groups, beginning with the one that has the volume as far as this host knows. Each read of another one would
-// cost a round trip.
+// likelyGroupsFirst returns the groups, beginning with the one that has the volume as far as this host knows. Each read of another one
+// would cost a round trip.
 func (p *promotion) likelyGroupsFirst() []meta.GroupID {
 	groups := slices.Clone(p.m.o.Groups)
 	for i, g := range groups {
