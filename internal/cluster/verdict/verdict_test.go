@@ -303,9 +303,13 @@ func TestJudge_PromisesNothingWithoutAReason(t *testing.T) {
 			if what := unfounded(&s, lost, got); what != "" {
 				t.Fatalf("without %v, %q promises %s: %+v", lost, brief(got), what, s)
 			}
-			// A VM whose disks are only partly in sync gives up newer writes for a common moment, as long as a host has one.
+			// If only some disks of a VM have a copy in sync, a promote takes all of them from an older common moment. When the host
+			// with that moment is lost, the promote uses the copies in sync instead, and so may lose fewer writes.
+			inSync := slices.ContainsFunc(s.Volumes, func(v verdict.Volume) bool { return len(v.InSync) > 0 })
+			partlyInSync := inSync && len(s.Volumes) > 1 && before.Loss > verdict.Unflushed
 			hadMoment := slices.ContainsFunc(s.Moments, func(m meta.Common) bool { return m.Disk == hosts[i] })
-			if !s.Earlier && !hadMoment && (got.Loss < before.Loss || got.Loss == before.Loss && got.WithinMs < before.WithinMs) {
+			mayImprove := s.Earlier || partlyInSync && hadMoment
+			if !mayImprove && (got.Loss < before.Loss || got.Loss == before.Loss && got.WithinMs < before.WithinMs) {
 				t.Fatalf("the loss of %s turns %q into %q: %+v", hosts[i], brief(before), brief(got), s)
 			}
 			if after := verdict.Judge(&s, world(strings.Trim(fmt.Sprint(lost), "[]")), nil); !reflect.DeepEqual(after, got) {
