@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"syscall"
 	"testing"
@@ -50,6 +51,7 @@ func TestMount_TheFirstBytesOfAFileObeyItsFence(t *testing.T) {
 	testkit.Eventually(t, "the volumes are held back", func() bool { _, err := os.Stat(held); return err == nil })
 	endHost(t, s.Host("b"), syscall.SIGUSR2)
 	back := lose(t, s, "b", killed)
+	wantOnlyNewFilesLost(t, s, "kept", "taken")
 	a.do("EIO", `open("kept").read()`, `open("kept", "a").write("second")`, `open("taken", "w")`)
 	a.do("ok", `f = open("empty", "r+b", 0); assert f.read() == b""; f.write(b"anybody's"); os.fsync(f)`)
 
@@ -75,6 +77,27 @@ func TestMount_TheFirstBytesOfAFileObeyItsFence(t *testing.T) {
 		t.Errorf("the branch has %q", got)
 	}
 	at(t, s, "a", "volume", "rm", "taken@diverged-0")
+}
+
+// wantOnlyNewFilesLost checks that the verdicts on site b and its failover name the same files. One that is known to be empty loses nothing.
+func wantOnlyNewFilesLost(t *testing.T, s *e2e.Sites, want ...string) {
+	t.Helper()
+	var predicted, leftOut []string
+	for _, v := range decoded[[]api.Verdict](t, at(t, s, "a", "--json", "status", "--if-lost", "b")) {
+		if v.Loss == api.LossEverything {
+			predicted = append(predicted, v.Name)
+		}
+	}
+	report, err := s.Client("a").FailOver(t.Context(), api.SiteFailover{From: "b", DryRun: true}, nil)
+	check(t, err)
+	for _, item := range report.Items {
+		if item.Error != nil {
+			leftOut = append(leftOut, item.Name)
+		}
+	}
+	if !slices.Equal(predicted, want) || !slices.Equal(leftOut, want) {
+		t.Errorf("the verdicts lose %q and the failover leaves out %q, want %q", predicted, leftOut, want)
+	}
 }
 
 // saveByRename is how programs replace a file. The arguments are the temporary name, the final one, the content, and whether to sync.

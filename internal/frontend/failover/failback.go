@@ -74,7 +74,7 @@ func (f *failback) plan(ctx context.Context) (err error) {
 		return err
 	}
 	f.up = slices.DeleteFunc(slices.Clone(f.hosts), func(d meta.HostID) bool {
-		return !f.outlook.Host(d).Answers || f.outlook.Host(d).Witness
+		return !f.outlook.Answers(d) || f.outlook.Host(d).Witness
 	})
 	if len(f.up) == 0 {
 		return scstore.Hint(fmt.Errorf("it has no host that answers and can take volumes: %w", scstore.ErrUnreachable),

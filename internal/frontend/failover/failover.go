@@ -51,7 +51,6 @@ func (s *Service) FailOver(ctx context.Context, req api.SiteFailover, progress f
 	if ctx.Err() != nil {
 		return api.SiteReport{}, scstore.Hint(context.Cause(ctx), "repeat the command, which goes on with what is left")
 	}
-	f.addUnpublished()
 	f.report.Warnings = f.warnings.sentences()
 	f.report.TotalMs = api.Milliseconds(time.Since(began))
 	return f.report, nil
@@ -101,8 +100,7 @@ func (f *failover) plan(ctx context.Context) (err error) {
 
 // checkHosts returns an error if the place is not lost, or the destination is.
 func (f *failover) checkHosts() error {
-	answers := func(d meta.HostID) bool { return f.outlook.Host(d).Answers }
-	if i := slices.IndexFunc(f.lost, answers); i >= 0 {
+	if i := slices.IndexFunc(f.lost, f.outlook.Answers); i >= 0 {
 		return scstore.Hint(fmt.Errorf("host %s answers: %w", f.outlook.Place(f.lost[i]), scstore.ErrBusy),
 			"name a single lost host as SITE/HOST; scstore host drain empties one that works, and loses nothing")
 	}
@@ -113,7 +111,7 @@ func (f *failover) checkHosts() error {
 	if err != nil {
 		return err
 	}
-	if !slices.ContainsFunc(hosts, func(d meta.HostID) bool { return answers(d) && !f.outlook.Host(d).Witness }) {
+	if !slices.ContainsFunc(hosts, func(d meta.HostID) bool { return f.outlook.Answers(d) && !f.outlook.Host(d).Witness }) {
 		err := fmt.Errorf("%s has no host that answers and can take volumes: %w", to, scstore.ErrUnreachable)
 		return scstore.Hint(err, "choose another destination, or leave out --to")
 	}
@@ -318,15 +316,4 @@ func (f *failover) start(ctx context.Context, i int) {
 		err = fmt.Errorf("it could not start: %s: %w", hindrance, scstore.ErrInvalid)
 	}
 	item.Started, item.Error = err == nil, errorOf(err)
-}
-
-// addUnpublished lists the files that the lost hosts were just creating.
-func (f *failover) addUnpublished() {
-	for _, name := range f.Volumes.UnpublishedAt(f.lost) {
-		if f.isChosen(name) {
-			err := noCopyError("the file was never flushed, so only the host that made it has its bytes", name)
-			item := api.Relocation{Name: name, From: f.report.Place, Loss: api.LossEverything, Error: errorOf(err)}
-			f.report.Items = append(f.report.Items, item)
-		}
-	}
 }

@@ -37,7 +37,6 @@ type Cluster interface {
 type Volumes interface {
 	PromoteWithout(ctx context.Context, name string, req api.Promote, silent []meta.HostID) (api.PromoteReport, error)
 	Move(ctx context.Context, name string, req api.Move, progress func(done, total int64)) (api.MoveReport, error)
-	UnpublishedAt(hosts []meta.HostID) []string
 }
 
 // Machines starts and moves VMs. *lifecycle.Manager is one.

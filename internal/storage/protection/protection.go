@@ -57,6 +57,8 @@ type Volumes interface {
 	PlaceCD(ctx context.Context, image scstore.VolumeID, of meta.Placement) error
 	// DataBytes returns the data of a volume, if this host knows that soon.
 	DataBytes(scstore.VolumeID) (int64, bool)
+	// Unpublished returns the new files of a mount whose first bytes may be only at one of some hosts, each with that host.
+	Unpublished(hosts []meta.HostID) map[scstore.VolumeID]meta.HostID
 }
 
 // Options are the options of New, which calls none of them.

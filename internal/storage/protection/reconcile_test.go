@@ -30,6 +30,7 @@ func (roomy) RefreshRoom(context.Context, []meta.HostID)                        
 func (roomy) RefreshOffers(context.Context, func(meta.HostID) bool)                  {}
 func (roomy) PlaceCD(context.Context, scstore.VolumeID, meta.Placement) error        { return nil }
 func (roomy) DataBytes(scstore.VolumeID) (int64, bool)                               { return 0, true }
+func (roomy) Unpublished([]meta.HostID) map[scstore.VolumeID]meta.HostID             { return nil }
 func (roomy) KnownSuccessors(scstore.VolumeID, meta.GroupID, []meta.HostID) []verdict.Successor {
 	return nil
 }

@@ -27,6 +27,9 @@ type Unit struct {
 // Host describes a host.
 func (o *Outlook) Host(d meta.HostID) verdict.Host { return o.hosts[d] }
 
+// Answers reports whether a host answers.
+func (o *Outlook) Answers(d meta.HostID) bool { return o.hosts[d].Answers }
+
 // PathOf returns the name of a volume, or its id if it has none.
 func (o *Outlook) PathOf(id scstore.VolumeID) string { return cmp.Or(o.pathOf(id), id.String()) }
 
@@ -62,14 +65,32 @@ func (o *Outlook) HasMajority() bool {
 
 // AffectedBy returns the units that do not simply go on without some hosts, with their verdicts. It includes the VMs that have got a new
 // host already, but have not run since a failover stopped them at one of those hosts.
-func (o *Outlook) AffectedBy(place string, lost []meta.HostID) (list []Unit) {
-	o.eachUnit(func(meta.Record) bool { return true }, func(u Unit, s *subject) {
+func (o *Outlook) AffectedBy(place string, lost []meta.HostID) []Unit {
+	list, isOlder := o.newFilesAt(place, lost)
+	o.eachUnit(isOlder, func(u Unit, s *subject) {
 		wasThere := slices.ContainsFunc(s.Volumes, func(v verdict.Volume) bool { return slices.Contains(lost, v.Owner) })
 		if u.Verdict = o.judge(s, place, lost); wasThere || u.Verdict.Outcome == api.OutcomeWaits || u.StoppedAt(lost) {
 			list = append(list, u)
 		}
 	})
 	return list
+}
+
+// newFilesAt returns the files that some hosts were just creating, with the verdict on the loss of those hosts. Such a file may have a
+// record already, which isOlder tells from those of other volumes.
+func (o *Outlook) newFilesAt(place string, lost []meta.HostID) (list []Unit, isOlder func(meta.Record) bool) {
+	members := slices.DeleteFunc(slices.Clone(lost), func(d meta.HostID) bool { return o.hosts[d].Removed })
+	makers := o.volumes.Unpublished(members)
+	for id, maker := range makers {
+		name := o.PathOf(id)
+		v := api.Verdict{
+			Name: name, Owner: o.Place(maker), Lost: place, Outcome: api.OutcomeNoCopy, Loss: api.LossEverything,
+			Why: "the file is new and was never flushed, so only the host that made it has its bytes",
+		}
+		v.Text = v.Describe()
+		list = append(list, Unit{Name: name, Paths: []string{name}, Owner: maker, Verdict: v})
+	}
+	return list, func(r meta.Record) bool { return makers[r.ID] == "" }
 }
 
 // StoppedAt reports whether a failover has ended the last run of the unit's VM at one of some hosts.

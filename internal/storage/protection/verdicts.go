@@ -273,8 +273,12 @@ func (v *Verdicts) WhatIf(ctx context.Context, name string) ([]api.Verdict, erro
 	}
 	o.Refresh(ctx)
 	list := []api.Verdict{}
+	newFiles, isOlder := o.newFilesAt(place, lost)
+	for i := range newFiles {
+		list = append(list, newFiles[i].Verdict)
+	}
 	for _, g := range cluster.VolumeGroupIDs() {
-		o.each(g, o.volumesIn(g, func(meta.Record) bool { return true }), func(s *subject) {
+		o.each(g, o.volumesIn(g, isOlder), func(s *subject) {
 			if got := o.judge(s, place, lost); got.Outcome != api.OutcomeContinues || len(got.LostSnapshots) > 0 {
 				list = append(list, got)
 			}

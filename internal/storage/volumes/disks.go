@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
 	"scstore"
@@ -200,6 +201,17 @@ func (d *Disks) DataBytes(id scstore.VolumeID) (int64, bool) {
 		return *bytes, true
 	}
 	return 0, false
+}
+
+// Unpublished is that of protection.Volumes.
+func (d *Disks) Unpublished(hosts []meta.HostID) map[scstore.VolumeID]meta.HostID {
+	makers := map[scstore.VolumeID]meta.HostID{}
+	for _, id := range d.Tree.Unpublished(func(scstore.VolumeID) bool { return true }) {
+		if i := slices.IndexFunc(hosts, func(h meta.HostID) bool { return madeBy(id, h) }); i >= 0 {
+			makers[id] = hosts[i]
+		}
+	}
+	return makers
 }
 
 // Waited is that of lifecycle.Disks.

@@ -6,14 +6,12 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"slices"
 
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/fs/file"
 	"scstore/internal/api"
 	"scstore/internal/base/wallclock"
-	"scstore/internal/control"
 )
 
 // Until a file has its volume, the host that made it is its owner. So the file can be promoted if that host is lost, and what it had
@@ -52,19 +50,6 @@ func (m *Mover) promoteUnpublished(ctx context.Context, name string, req api.Pro
 		out.Fence++
 	}
 	return out, true, err
-}
-
-// UnpublishedAt returns the files that some hosts have made and not given a volume yet, by name. No other host has their bytes.
-func (m *Mover) UnpublishedAt(hosts []meta.HostID) (names []string) {
-	control.View(m.Log, meta.GroupNamespace, func(s *meta.State) {
-		s.Files(func(path string, inode scstore.Inode) {
-			if isEmptyFile(inode) && slices.ContainsFunc(hosts, func(h meta.HostID) bool { return madeBy(inode.ID, h) }) {
-				names = append(names, path)
-			}
-		})
-	})
-	slices.Sort(names)
-	return names
 }
 
 // createEmpty gives a file a volume without content, which this host owns.
