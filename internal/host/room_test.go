@@ -315,6 +315,37 @@ func TestSite_AFailoverWarnsOfASilentHostWithNewerFlushes(t *testing.T) {
 }
 
 //test:slow
+func TestSite_AFailbackNamesTheBranchesThatStillWait(t *testing.T) {
+	t.Parallel()
+	f, ctx := newFleet(t, "b1", "c1", "d1").grow("a1"), t.Context()
+	f.volume("a1", "db", api.Placement{Sites: []string{"b"}})
+	f.awaitCopies(2, "db")
+	copyBack := f.offAndBack("b1")
+	f.flush("a1", "db", 1, 2)
+	ownerBack := f.offAndBack("a1")
+	copyBack()
+	f.settle()
+	sure(f.hosts["b1"].FailOver(ctx, api.SiteFailover{From: "a"}, nil))(t)
+	ownerBack()
+	var branches []string
+	awaitBranches := func(n int) {
+		testkit.Eventually(t, fmt.Sprint("a failback would name ", n, " branches"), func() bool {
+			report, err := f.hosts["b1"].FailBack(ctx, api.SiteFailback{To: "a", DryRun: true}, nil)
+			branches = report.Branches
+			return err == nil && len(report.Items) == 1 && len(branches) == n
+		})
+	}
+	awaitBranches(1)
+	testkit.Eventually(t, "its host knows the branch", func() bool {
+		_, err := f.hosts["a1"].Get(ctx, api.KindVolume, branches[0])
+		return err == nil
+	})
+	f.wantBlock("a1", branches[0], 1, 2)
+	sure(f.hosts["a1"].Remove(ctx, api.KindVolume, branches[0], api.RemoveOptions{Force: true}))(t)
+	awaitBranches(0)
+}
+
+//test:slow
 func TestSite_AFailoverPassesOverAHostWithAFullDisk(t *testing.T) {
 	t.Parallel()
 	small := smallDisk(t)
