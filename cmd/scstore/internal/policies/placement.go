@@ -82,6 +82,7 @@ func newPlacementSet(e *cli.Env) *cobra.Command {
 				p.Sites[i] = strings.TrimSpace(site)
 			}
 			p.DegradeAfterMs, p.LeaseMs, p.MaxLossMs = degrade.Milliseconds(), lease.Milliseconds(), maxLoss.Milliseconds()
+			warnOfZeroDurations(cmd, e, p)
 			return e.WithClient(func(c *api.Client) error {
 				if isFolder(args[0]) {
 					return setDefault(cmd.Context(), e, c, api.SetDefault{Folder: args[0], Placement: &p, DryRun: dryRun})
@@ -114,6 +115,17 @@ func newPlacementSet(e *cli.Env) *cobra.Command {
 	flags.DurationVar(cmd.Flags(), &maxLoss, "max-loss",
 		"with --failover auto: how far behind a copy may be and still take over, at least 4s (default: no loss)")
 	return cmd
+}
+
+// warnOfZeroDurations tells a user who has asked for no wait at all that the API takes zero for the default. Released scripts may pass it, so
+// it is not refused.
+func warnOfZeroDurations(cmd *cobra.Command, e *cli.Env, p api.Placement) {
+	if cmd.Flags().Changed("degrade-after") && p.DegradeAfterMs == 0 {
+		e.Message("warning: --degrade-after 0 selects the default; the shortest time is 1ms")
+	}
+	if cmd.Flags().Changed("lease") && p.LeaseMs == 0 {
+		e.Message("warning: --lease 0 selects the default; the shortest lease is 3s")
+	}
 }
 
 func newPlacementGet(e *cli.Env) *cobra.Command {
