@@ -178,6 +178,8 @@ type CopyInfo struct {
 	Leftover bool             `json:"leftover,omitempty"` // no placement keeps it up to date
 	Map      *Map             `json:"map,omitempty"`      // of a lazy copy
 	Received *Received        `json:"received,omitempty"` // nil: nothing, or its host has not answered
+	// Silent says that its host does not answer, so the other fields have only what that host reported last.
+	Silent bool `json:"silent,omitempty"`
 }
 
 // Received counts the bytes that a host has fetched for a volume since its start, and the bytes that it saved.

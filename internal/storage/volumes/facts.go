@@ -157,16 +157,17 @@ func (f *facts) lazy(r meta.Replica) bool {
 }
 
 // copies lists the copies, by host.
-func (f *facts) copies(hosts cluster.Hosts) []api.CopyInfo {
+func (f *facts) copies(hosts cluster.Hosts, answers func(meta.HostID) bool) []api.CopyInfo {
 	list := []api.CopyInfo{}
 	for _, r := range f.replicas {
 		list = append(list, api.CopyInfo{
 			Host: hosts.Name(r.Disk), Site: string(r.Site), Position: r.Complete,
 			Partial: r.Partial, Current: r.Complete == f.head && f.head != (scstore.Position{}), Owner: r.Disk == f.tenure.Holder, Lazy: f.lazy(r),
+			Silent: !answers(r.Disk),
 		})
 	}
 	if owner := f.tenure.Holder; owner != "" && hosts[owner].State != meta.HostRemoved && !slices.ContainsFunc(f.replicas, func(r meta.Replica) bool { return r.Disk == owner }) {
-		list = append(list, api.CopyInfo{Host: hosts.Name(owner), Site: string(hosts[owner].Site), Owner: true})
+		list = append(list, api.CopyInfo{Host: hosts.Name(owner), Site: string(hosts[owner].Site), Owner: true, Silent: !answers(owner)})
 	}
 	slices.SortFunc(list, func(a, b api.CopyInfo) int { return strings.Compare(a.Host, b.Host) })
 	return list

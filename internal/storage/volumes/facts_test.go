@@ -73,18 +73,20 @@ func TestFacts_SayWhatAHostHas(t *testing.T) {
 			t.Errorf("disk %s: got %q, want %q", disk, got, want)
 		}
 	}
-	list := f.copies(somewhere())
+	list := f.copies(somewhere(), allAnswer)
 	if len(list) != 4 || list[0].Host != "a" || !list[0].Owner || list[1].Current || list[2].Host != "d" || !list[2].Current {
 		t.Errorf("got %+v", list)
 	}
 }
+
+func allAnswer(meta.HostID) bool { return true }
 
 func TestFacts_ACopyThatNothingUpdatesIsNotCurrentOnceTheOwnerWrites(t *testing.T) {
 	p := scstore.Position{Fence: 1, Epoch: 2}
 	f := &facts{tenure: meta.Tenure{Holder: "1"}, head: p, policy: meta.Placement{Mode: meta.ModeAsync, Sites: []meta.SiteID{"lon"}},
 		replicas: []meta.Replica{{Disk: "1", Site: "ams", Complete: p}, {Disk: "2", Site: "ams", Complete: p}, {Disk: "5", Site: "lon", Complete: p}}}
 	for _, same := range []bool{true, false} {
-		w := &api.Where{Copies: f.copies(somewhere())}
+		w := &api.Where{Copies: f.copies(somewhere(), allAnswer)}
 		f.markLeftovers(w, same)
 		for _, c := range w.Copies {
 			if left := !c.Owner && c.Site == "ams"; c.Leftover != left || c.Current != (same || !left) {
@@ -107,7 +109,7 @@ func TestFacts_ALazyCopyIsSaidToBeOne(t *testing.T) {
 			t.Errorf("disk %s: got %q, want %q", disk, got, want)
 		}
 	}
-	for _, c := range f.copies(somewhere()) {
+	for _, c := range f.copies(somewhere(), allAnswer) {
 		if lazy := c.Partial == p; c.Lazy != lazy || c.Current == lazy {
 			t.Errorf("got %+v", c)
 		}

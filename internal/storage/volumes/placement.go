@@ -122,7 +122,8 @@ func (pl *Placements) placement(ctx context.Context, e entry) (out api.Placement
 	if err != nil {
 		return api.Placement{}, err
 	}
-	standing := pl.Protection.Verdicts.Outlook().Of(ctx, e.ID, e.group, false)
+	outlook := pl.Protection.Verdicts.Outlook()
+	standing := outlook.Of(ctx, e.ID, e.group, false)
 	out = pl.Protection.Planner.Describe(e.ID, e.group)
 	if err := pl.Log.View(e.group, func(s *meta.State) {
 		out.Volume, out.Protection = e.Name, protectionOf(s, e.ID, hosts, standing)
@@ -130,7 +131,7 @@ func (pl *Placements) placement(ctx context.Context, e entry) (out api.Placement
 		return api.Placement{}, err
 	}
 	f, err := pl.locator.facts(e, false)
-	w := api.Where{Copies: f.copies(hosts)}
+	w := api.Where{Copies: f.copies(hosts, outlook.Answers)}
 	f.markLeftovers(&w, false)
 	out.Copies = w.Copies
 	return out, err

@@ -45,7 +45,10 @@ func CopyState(c api.CopyInfo) string {
 	if c.Owner {
 		words = append(words, "owner")
 	}
-	if c.Current {
+	switch {
+	case c.Silent:
+		words = append(words, "does not answer")
+	case c.Current:
 		words = append(words, "current")
 	}
 	if c.Leftover {
