@@ -55,6 +55,33 @@ func TestFailover_TwoHostsOfARoomAndThenTheWholeRoom(t *testing.T) {
 	}
 }
 
+// The clocks of the two sites are wrong in opposite directions, and swap their errors while the first one is lost.
+//
+//test:slow
+func TestFailover_ASiteFailsOverAndBackWithWrongClocks(t *testing.T) {
+	t.Parallel()
+	s, arm := sitesWithFailpoints(t)
+	arm("a", "clock", "5h")
+	arm("b", "clock", "-5h")
+	at(t, s, "a", "placement", "set", "prod/", "--replicas", "a,b")
+	a, b := useFiles(t, mountAt(t, s, "a")), useFiles(t, mountAt(t, s, "b"))
+	a.do("ok", `f = open("prod/db", "wb", 0); f.write(b"at home"); os.fsync(f); f.close()`)
+	check(t, s.WaitCurrent(t.Context(), "a", "prod/db", "b"))
+	back := lose(t, s, "a", killed)
+	arm("a", "clock", "-5h")
+	arm("b", "clock", "5h")
+
+	siteReport(t, s, "b", "failover", "a")
+	b.do("ok", `f = open("prod/db", "ab", 0); f.write(b", and away"); os.fsync(f); f.close()`)
+	back()
+	check(t, s.WaitCurrent(t.Context(), "b", "prod/db", "a"))
+	if report := siteReport(t, s, "b", "failback", "a"); len(report.Items) != 1 {
+		t.Fatalf("the failback has moved %+v", report.Items)
+	}
+	waitVolume(t, s, "a", "prod/db", func(w api.Where) bool { return w.Site == "a" })
+	a.do("ok", `assert open("prod/db").read() == "at home, and away"`)
+}
+
 func startRoom(t *testing.T, witness string) *trial {
 	hosts := slices.DeleteFunc([]string{"a1", "b1", witness, "a2", "a3", "a4", "a5", "b2"}, func(host string) bool { return host == "" })
 	w := &trial{
