@@ -79,7 +79,7 @@ func TestMount_TheFirstBytesOfAFileObeyItsFence(t *testing.T) {
 	at(t, s, "a", "volume", "rm", "taken@diverged-0")
 }
 
-// wantOnlyNewFilesLost checks that the verdicts on site b and its failover name the same files. One that is known to be empty loses nothing.
+// wantOnlyNewFilesLost checks that the verdicts on site b and its failover name the same files. An empty file loses nothing.
 func wantOnlyNewFilesLost(t *testing.T, s *e2e.Sites, want ...string) {
 	t.Helper()
 	var predicted, leftOut []string

@@ -63,7 +63,8 @@ func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entr
 	}
 	w := &api.Where{
 		Owner: hosts.Name(f.tenure.Holder), Site: string(hosts[f.tenure.Holder].Site), Here: f.here(c.Here),
-		Phase: f.tenure.Phase.String(), Fence: f.tenure.Fence, Head: f.head, Copies: f.copies(hosts, outlook.Answers), Branches: branchNames(e),
+		Phase: f.tenure.Phase.String(), Fence: f.tenure.Fence, Head: f.head,
+		Copies: f.copies(hosts, outlook.Answers), Branches: branchNames(e),
 	}
 	if f.tenure.Phase == meta.PhaseMoving {
 		w.Announced = c.records.announced(e.ID)

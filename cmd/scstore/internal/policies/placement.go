@@ -117,8 +117,8 @@ func newPlacementSet(e *cli.Env) *cobra.Command {
 	return cmd
 }
 
-// warnOfZeroDurations tells a user who has asked for no wait at all that the API takes zero for the default. Released scripts may pass it, so
-// it is not refused.
+// warnOfZeroDurations tells a user who has asked for no wait at all that the API takes zero for the default. Released scripts may pass it,
+// so it is not refused.
 func warnOfZeroDurations(cmd *cobra.Command, e *cli.Env, p api.Placement) {
 	if cmd.Flags().Changed("degrade-after") && p.DegradeAfterMs == 0 {
 		e.Message("warning: --degrade-after 0 selects the default; the shortest time is 1ms")
