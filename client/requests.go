@@ -149,6 +149,9 @@ type RemoveBackups = api.RemoveBackups
 // Rename is a new name.
 type Rename = api.Rename
 
+// ReplaceAuthority is a request to replace the cluster's certificate authority.
+type ReplaceAuthority = api.ReplaceAuthority
+
 // Resize is a new size.
 type Resize = api.Resize
 

@@ -13,6 +13,9 @@ type Announcement = api.Announcement
 // Applied is its result.
 type Applied = api.Applied
 
+// AuthorityReplacement is the result of that, or its plan.
+type AuthorityReplacement = api.AuthorityReplacement
+
 // Backup is one backup at a target.
 type Backup = api.Backup
 
@@ -314,6 +317,9 @@ type ScheduleOption = api.ScheduleOption
 
 // ScheduledSnapshot says whether a policy keeps a snapshot that a schedule has taken, and why.
 type ScheduledSnapshot = api.ScheduledSnapshot
+
+// Secret names something that a host's disk has, and that stays valid after the host is removed.
+type Secret = api.Secret
 
 // Shortfall is a volume or a VM for which a loss would be worse than its placement promises.
 type Shortfall = api.Shortfall

@@ -256,6 +256,15 @@ func TestGateway_AnExposedPortHasANameAndChosenClients(t *testing.T) {
 			t.Errorf("a client at %s gets %q", from, said)
 		}
 	}
+	removal := run(t, w.a, "--json", "host", "remove", "b1", "--dry-run")
+	if !strings.Contains(removal, "the key that updates the DNS name web.example.org") || strings.Contains(removal, keyMaterial) {
+		t.Errorf("the removal of a host does not name the key, or shows it: %s", removal)
+	}
+	check(t, os.WriteFile(key, []byte("hmac-sha256:"+nextKeyName+":"+keyMaterial), 0o600))
+	run(t, w.a, expose...)
+	w.mu.Lock()
+	w.revokedKey = keyName
+	w.mu.Unlock()
 	movePort(t, w.b, web)
 	w.pointsAt(t, "web.example.org", hostB)
 	run(t, w.b, "net", "unexpose", "9000")

@@ -25,6 +25,7 @@ const (
 	farServer, farClient = "203.0.113.1", "203.0.113.2"
 	privateServer        = "172.30.0.1"
 	keyName, keyMaterial = "scstore.", "c2VjcmV0IG9mIGEgdGVzdA=="
+	nextKeyName          = "next."
 )
 
 // world is an internet of its own, with the name server of example.org, and the hosts of two sites.
@@ -32,8 +33,9 @@ type world struct {
 	ns, nsA, nsB, dir string
 	a, b              *e2e.Server
 
-	mu    sync.Mutex
-	names map[string][]dns.RR
+	mu         sync.Mutex
+	names      map[string][]dns.RR
+	revokedKey string
 }
 
 // newWorld starts one. The program of host b is started through a command, if that is not empty.
@@ -106,7 +108,7 @@ func datagramsIn(t *testing.T, ns, address string) net.PacketConn {
 func (w *world) serveNames(t *testing.T) {
 	t.Helper()
 	for _, s := range []*dns.Server{{Listener: listenIn(t, w.ns, farServer+":53")}, {PacketConn: datagramsIn(t, w.ns, farServer+":53")}} {
-		s.Handler, s.TsigSecret = w, map[string]string{keyName: keyMaterial}
+		s.Handler, s.TsigSecret = w, map[string]string{keyName: keyMaterial, nextKeyName: keyMaterial}
 		s.MsgAcceptFunc = func(dns.Header) dns.MsgAcceptAction { return dns.MsgAccept }
 		go func() { _ = s.ActivateAndServe() }() // it ends with its socket
 	}
@@ -119,6 +121,8 @@ func (w *world) ServeDNS(to dns.ResponseWriter, m *dns.Msg) {
 	reply, signed := new(dns.Msg).SetReply(m), m.IsTsig() != nil && to.TsigStatus() == nil
 	switch q := m.Question[0]; {
 	case !signed && (m.IsTsig() != nil || m.Opcode == dns.OpcodeUpdate):
+		reply.Rcode = dns.RcodeNotAuth
+	case m.Opcode == dns.OpcodeUpdate && m.IsTsig().Hdr.Name == w.revokedKey:
 		reply.Rcode = dns.RcodeNotAuth
 	case m.Opcode == dns.OpcodeUpdate:
 		for _, r := range m.Ns {
@@ -134,7 +138,7 @@ func (w *world) ServeDNS(to dns.ResponseWriter, m *dns.Msg) {
 		reply.Ns = []dns.RR{&dns.SOA{Hdr: dns.RR_Header{Name: "example.org.", Rrtype: dns.TypeSOA, Class: dns.ClassINET}, Ns: ".", Mbox: "."}}
 	}
 	if signed {
-		reply.SetTsig(keyName, dns.HmacSHA256, 300, time.Now().Unix())
+		reply.SetTsig(m.IsTsig().Hdr.Name, dns.HmacSHA256, 300, time.Now().Unix())
 	}
 	_ = to.WriteMsg(reply) // the client tells
 }

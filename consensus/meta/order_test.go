@@ -210,6 +210,10 @@ func twoHosts(t *testing.T, seed uint64, commands int, bug meta.Bug, answers map
 			c.Op = []meta.Op{joinOf(a, other.disk()), adoptionOf(a, other.disk())}[random.IntN(2)]
 		case seed%12 == 5 && random.IntN(20) == 0:
 			c.Op = inRoom(byte(1+random.IntN(2)), 2, other.site())
+		case seed%24 == 0 && n%50 == 1:
+			c.Op = meta.ReplaceAuthority{After: uint64(random.IntN(2)), Certificate: fmt.Sprint(n)}
+		case seed%24 < 2 && n%50 == 2:
+			c.Op = meta.SettleAuthority{Generation: 1}
 		case a.Group() != meta.GroupNamespace && random.IntN(2) == 0:
 			c.Op = other.op()
 		}

@@ -125,6 +125,9 @@ var subjects = []struct {
 	{ops: volumes.HostOps, scope: subject.ScopeVolumes, level: LevelHosts, init: func(s *State) subject.Part {
 		return volumes.Hosts{State: &s.volumeState}
 	}},
+	{ops: members.AuthorityOps, scope: subject.ScopeNames, level: LevelAuthority, init: func(s *State) subject.Part {
+		return members.Authorities{State: &s.memberState}
+	}},
 }
 
 // Together returns the volumes that fail over with one, ascending: those of its VM or its tie, or else the volume alone.

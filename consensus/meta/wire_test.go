@@ -114,6 +114,8 @@ func clusterCommands() map[string]meta.Command {
 	list["join_member"] = meta.JoinMember{ID: id, Fence: 3, Disk: diskB, Head: pos(3, 9), OwnerBoot: 4, DiskBoot: 5}
 	list["adopt"] = meta.Adopt{Succeed: succeed(1), From: diskC, Members: []meta.DiskID{diskB, diskC}, ByCluster: true}
 	list["place_on_hosts"] = meta.PlaceOnHosts{Place: withExtra(inRoom(1, 3, siteB).Place, siteB)}
+	list["replace_authority"] = meta.ReplaceAuthority{After: 2, Certificate: "certificate"}
+	list["settle_authority"] = meta.SettleAuthority{Generation: 3}
 	list["tie"] = tie(diskA, 1, 2)
 	list["expire_maintenance"] = meta.Expire{Lapses: []meta.Lapse{{Kind: meta.LeaseMaintenance, Renewal: 6, LeftMs: 9}}}
 	list["set_identity"] = setIdentity

@@ -20,6 +20,9 @@ type Sites interface {
 	// RemoveHost removes a host from the cluster for good. Errors: ErrNotFound; ErrBusy if
 	// only that host has some of the data, unless Force.
 	RemoveHost(ctx context.Context, name string, o RemoveOptions) (HostRemoval, error)
+	// ReplaceAuthority replaces the cluster's certificate authority, or finishes an interrupted replacement. It returns when all
+	// hosts use the new one. Errors: ErrBusy if a host runs an earlier release; ErrNoMajority.
+	ReplaceAuthority(ctx context.Context, req ReplaceAuthority) (AuthorityReplacement, error)
 	// SetPlacement sets which sites have copies of a volume, and of which kind. Errors:
 	// ErrNotFound (volume, site), ErrInvalid.
 	SetPlacement(ctx context.Context, name string, p Placement) (Placement, error)
@@ -114,6 +117,21 @@ var removeHost = declare(op[removal, HostRemoval]{
 // RemoveHost removes a host from the cluster for good.
 func (c Calls) RemoveHost(ctx context.Context, name string, o RemoveOptions) (HostRemoval, error) {
 	return removeHost.call(ctx, c, removal{name, o})
+}
+
+var replaceAuthority = declare(op[with[ReplaceAuthority], AuthorityReplacement]{
+	id: "ReplaceAuthority", route: "POST /v1/authority/replace", rule: need(admin, InCluster), job: "replace-authority",
+	work: func(ctx context.Context, s Service, in with[ReplaceAuthority], _ progress) (AuthorityReplacement, error) {
+		return s.ReplaceAuthority(ctx, in.Body)
+	},
+	audit: func(_ with[ReplaceAuthority], v AuthorityReplacement) Change {
+		return changed(EventHost, "authority", "was replaced", "fingerprint", v.Fingerprint).unless(v.DryRun)
+	},
+})
+
+// ReplaceAuthority replaces the cluster's certificate authority, and returns when all hosts use the new one.
+func (c Calls) ReplaceAuthority(ctx context.Context, req ReplaceAuthority) (AuthorityReplacement, error) {
+	return replaceAuthority.follow(ctx, c, with[ReplaceAuthority]{req}, nil)
 }
 
 var setPlacement = declare(op[namedWith[Placement], Placement]{

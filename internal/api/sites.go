@@ -66,6 +66,8 @@ type Peer struct {
 	LastError string   `json:"last_error,omitempty"`
 	Volumes   int      `json:"volumes"` // owned by it
 
+	Encryption Encryption `json:"encryption,omitempty"` // of its data directory, at its last start
+
 	Witness bool        `json:"witness,omitempty"` // it votes, and has no volumes
 	Spot    bool        `json:"spot"`              // its provider may take it
 	Leaving *HostNotice `json:"leaving,omitempty"`
@@ -115,6 +117,10 @@ type HostRemoval struct {
 	Records int      `json:"volumes"`    // volumes of which it had a copy
 
 	Dependents []Dependent `json:"dependents,omitempty"` // all that depends on it
+
+	Encryption Encryption `json:"encryption,omitempty"` // of its data directory
+	Secrets    []Secret   `json:"secrets,omitempty"`    // what its disk can still open
+	Warnings   []string   `json:"warnings,omitempty"`   // about hosts that do not refuse it yet
 }
 
 // Refusal returns why the host is not removed without force, or nil. The removal itself takes care of votes, sync copies

@@ -42,6 +42,10 @@ func (m *memory) RemoveHost(_ context.Context, name string, o api.RemoveOptions)
 	return out, m.fail
 }
 
+func (m *memory) ReplaceAuthority(_ context.Context, req api.ReplaceAuthority) (api.AuthorityReplacement, error) {
+	return api.AuthorityReplacement{DryRun: req.DryRun}, m.fail
+}
+
 func (m *memory) SetPlacement(_ context.Context, name string, p api.Placement) (api.Placement, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()

@@ -100,7 +100,7 @@ func (a Addr) check(state tls.ConnectionState) error {
 			}
 		}
 		if roots == nil {
-			return a.distrusted(errors.New("its authority is another one"))
+			return a.distrusted(errOtherAuthority, state)
 		}
 	default:
 		path := a.Authority
@@ -113,14 +113,51 @@ func (a Addr) check(state tls.ConnectionState) error {
 		}
 	}
 	if err := a.verify(state, roots); err != nil {
-		return a.distrusted(err)
+		return a.distrusted(err, state)
 	}
 	return nil
 }
 
-func (a Addr) distrusted(err error) error {
-	return scstore.Hint(fmt.Errorf("the certificate of %s is not trusted: %v: %w", a.Place(), err, scstore.ErrInvalid),
-		"add the fingerprint that scstore status shows on the host: https://HOST:PORT#FINGERPRINT")
+// distrusted explains why a host's certificate is refused. It never prints the fingerprint that the host shows: an impostor's would
+// be copied as readily.
+func (a Addr) distrusted(why error, state tls.ConnectionState) error {
+	refusal := func(why error) error {
+		return fmt.Errorf("the certificate of %s is not trusted: %v: %w", a.Place(), why, scstore.ErrInvalid)
+	}
+	shown := state.PeerCertificates[len(state.PeerCertificates)-1]
+	foreign := errors.Is(why, errOtherAuthority) || errors.As(why, new(x509.UnknownAuthorityError))
+	switch {
+	case a.Authority == "" || !foreign || !isOfCluster(shown):
+		return scstore.Hint(refusal(why), "add the fingerprint that scstore status shows on the host: https://HOST:PORT#FINGERPRINT")
+	case a.hasFolder():
+		return scstore.Hint(refusal(errOtherAuthority), "if the cluster's authority was replaced, get a new certificate with "+
+			"scstore nbd certificate USER DIR")
+	}
+	return scstore.Hint(refusal(errOtherAuthority), "if the cluster's authority was replaced, get the new fingerprint that scstore status "+
+		"shows on a host, and use it: scstore login https://HOST:PORT#FINGERPRINT")
+}
+
+var errOtherAuthority = errors.New("its authority is another one")
+
+// isOfCluster reports whether a certificate says that it is a cluster's authority.
+func isOfCluster(cert *x509.Certificate) bool {
+	return len(cert.URIs) == 1 && cert.URIs[0].Scheme == clusterScheme
+}
+
+// SameCluster reports whether two authorities in PEM form are of one cluster.
+func SameCluster(a, b []byte) bool {
+	cluster := func(text []byte) string {
+		block, _ := pem.Decode(text)
+		if block == nil {
+			return ""
+		}
+		cert, err := x509.ParseCertificate(block.Bytes)
+		if err != nil || !isOfCluster(cert) {
+			return ""
+		}
+		return cert.URIs[0].Host
+	}
+	return cluster(a) != "" && cluster(a) == cluster(b)
 }
 
 // host returns the host's name or IP address.
@@ -146,7 +183,7 @@ func (a Addr) verify(state tls.ConnectionState, roots []*x509.Certificate) error
 		by := o
 		by.Roots = x509.NewCertPool()
 		by.Roots.AddCert(root)
-		if len(root.URIs) == 1 && root.URIs[0].Scheme == clusterScheme {
+		if isOfCluster(root) {
 			by.DNSName = ""
 		}
 		if _, err = state.PeerCertificates[0].Verify(by); err == nil {

@@ -43,3 +43,17 @@ func (c *Cluster) answerEntries(ctx context.Context, from quicnet.Peer, request 
 	}
 	return c.divergence.AnswerEntries(ctx, from, request)
 }
+
+func (c *Cluster) answerTrust(ctx context.Context, from quicnet.Peer, request []byte) ([]byte, error) {
+	if err := c.checkOpen(from); err != nil {
+		return nil, err
+	}
+	return c.trust.AnswerTrust(ctx, from, request)
+}
+
+func (c *Cluster) answerAuthority(ctx context.Context, from quicnet.Peer, request []byte) ([]byte, error) {
+	if err := c.checkOpen(from); err != nil {
+		return nil, err
+	}
+	return c.trust.AnswerAuthority(ctx, from, request)
+}

@@ -24,6 +24,7 @@ import (
 	"scstore/internal/cluster/logclient"
 	"scstore/internal/cluster/reach"
 	"scstore/internal/cluster/registration"
+	"scstore/internal/cluster/trust"
 	"scstore/internal/cluster/view"
 	"scstore/internal/cluster/voters"
 	"scstore/propagate/quicnet"
@@ -55,6 +56,7 @@ type Cluster struct {
 	levels     *levels.Raiser
 	voters     *voters.Manager
 	divergence *divergence.Detector
+	trust      *trust.Manager
 	registrar  *registration.Registrar
 
 	ctx       context.Context // ends when Close begins
@@ -187,7 +189,9 @@ func (c *Cluster) openNet(ctx context.Context, conn net.PacketConn) (err error) 
 	c.net, err = quicnet.Open(ctx, quicnet.Options{
 		Keys: c.keys, Conn: conn, Incarnation: p.Incarnation, Boot: p.Boot.N,
 		Resolve: directory.Resolve, Allowed: c.view.Allowed, Expected: c.view.Expected, Noticed: c.noticed, Joiner: joiner{c},
-		MayHoldKey: c.view.MayHoldKey, KeyHolders: func() []scstore.StoreID { return c.view.Load().KeyHolders(c.disk) },
+		Standing: c.view.Standing, MayHoldKey: c.view.MayHoldKey,
+		// Certificates are requested only after Open has returned, and the parts exist by then.
+		KeyHolders: func() []scstore.StoreID { return c.trust.KeyHolders() }, KeepHostKey: func() bool { return c.trust.KeepHostKey() },
 		Logger: c.log, Registerer: c.o.Registerer,
 	})
 	if err == nil {
@@ -195,6 +199,8 @@ func (c *Cluster) openNet(ctx context.Context, conn net.PacketConn) (err error) 
 		c.net.Answer(quicnet.KindLead, c.answerLead)
 		c.net.Answer(quicnet.KindPast, c.answerDigests)
 		c.net.Answer(quicnet.KindEntries, c.answerEntries)
+		c.net.Answer(quicnet.KindTrust, c.answerTrust)
+		c.net.Answer(quicnet.KindAuthority, c.answerAuthority)
 		c.net.Answer(quicnet.KindHello, reach.AnswerHello)
 		c.net.Answer(quicnet.KindWhere, directory.AnswerWhere)
 	}
@@ -251,8 +257,13 @@ func (c *Cluster) makeParts() {
 		Self: c.disk, Raft: c.raft, Net: c.net, View: c.view.Load, Voters: c.leaders.Voters,
 		Fail: c.fail, Failure: c.Failure, Logger: c.log,
 	})
+	c.trust = trust.New(trust.Options{
+		Self: c.disk, Encryption: c.o.Encryption, Keys: c.keys, Net: c.net, View: c.view, Refresh: c.refresh, Log: c.client,
+		Hears: c.reach.Hears, CheckLevel: c.levels.CheckAuthority, RaiseLevel: c.levels.RaiseAuthority, Logger: c.log,
+	})
 	c.registrar = registration.New(registration.Options{
-		Self: c.disk, Spot: c.o.Spot, Addresses: c.advertise, Fingerprint: c.fingerprint, Log: c.client, File: c.file, View: c.view.Load,
+		Self: c.disk, Spot: c.o.Spot, Addresses: c.advertise, Fingerprint: c.trust.Fingerprint,
+		Log: c.client, File: c.file, View: c.view.Load,
 		Leader: c.leaders.Leader, Raise: c.levels.Raise, Hello: c.reach.Hello, Peers: c.net.Status, Fail: c.fail, Logger: c.log,
 	})
 }

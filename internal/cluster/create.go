@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
-	"crypto/sha256"
 	"errors"
 	"fmt"
 	"net"
@@ -41,13 +40,16 @@ func (c *Cluster) enter(ctx context.Context, token *authority.Token, conn net.Pa
 	p := c.file.Get()
 	switch {
 	case token != nil && p.Format > 0 && token.Incarnation > p.Incarnation:
-		return c.join(ctx, *token, conn, listen)
-	case err == nil && (p.Stage != clusterfile.StageMember || token == nil || wallclock.Now().Before(keys.Certificate().Leaf.NotAfter)):
-		return keys, c.checkKeys(keys)
+		return c.join(ctx, *token, nil, conn, listen)
+	case err == nil:
+		if err := c.checkKeys(keys); err != nil || token == nil || p.Stage != clusterfile.StageMember {
+			return keys, err
+		}
+		return c.rejoin(ctx, *token, keys, conn, listen)
 	case p.Stage == clusterfile.StageNew:
 		return c.makeKeys()
 	case token != nil:
-		return c.join(ctx, *token, conn, listen)
+		return c.join(ctx, *token, nil, conn, listen)
 	}
 	if p.Stage == clusterfile.StageMember {
 		return nil, scstore.Hint(fmt.Errorf("this host's keys are gone: %w", scstore.ErrCorrupt),
@@ -56,6 +58,33 @@ func (c *Cluster) enter(ctx context.Context, token *authority.Token, conn net.Pa
 	}
 	return nil, scstore.Hint(fmt.Errorf("this host was about to join cluster %s and has no keys yet: %w", meta.ClusterID(p.Cluster), scstore.ErrInvalid),
 		"run %s again with the same token", shell.Host().Join())
+}
+
+// rejoin is for a member that is started with a token. A new token lets the cluster list this host's key, and brings this host the
+// keys of the others, which helps if they no longer recognize each other. An old token may just have stayed in the settings. So a
+// failure only counts if the certificate has expired, which hosts of earlier releases do not accept.
+func (c *Cluster) rejoin(
+	ctx context.Context, token authority.Token, keys *authority.Keys, conn net.PacketConn, listen string,
+) (*authority.Keys, error) {
+	now, id := wallclock.Now(), token.ID().String()
+	if c.file.Get().Token == id || now.After(token.Expires) {
+		return keys, nil
+	}
+	expired := now.After(keys.Certificate().Leaf.NotAfter)
+	if !expired {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, actTimeout)
+		defer cancel()
+	}
+	renewed, err := c.join(ctx, token, keys, conn, listen)
+	if err == nil || expired {
+		return renewed, err
+	}
+	c.log.Warn("the join token was not used; this host goes on with the keys that it has", "err", err)
+	if !errors.Is(err, scstore.ErrInvalid) { // The next start tries again.
+		return keys, nil
+	}
+	return keys, c.file.Change(func(p *clusterfile.Content) { p.Token = id })
 }
 
 func (c *Cluster) keysDir() string { return filepath.Join(c.o.Dir, keysName) }
@@ -106,9 +135,4 @@ func (c *Cluster) makeKeys() (*authority.Keys, error) {
 		return nil, fmt.Errorf("make the cluster's keys: %w", err)
 	}
 	return keys, nil
-}
-
-// fingerprint returns the fingerprint of this host's certificate.
-func (c *Cluster) fingerprint() meta.Fingerprint {
-	return sha256.Sum256(c.keys.Certificate().Leaf.Raw)
 }

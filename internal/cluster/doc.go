@@ -6,6 +6,7 @@
 // its parts. Each is a package with its own state, and none imports this one:
 //
 //	clusterfile   cluster.json and its copy
+//	listing       what the log says about a host's key and encryption
 //	view          what this host knows about the members, and which hosts it accepts
 //	reach         which hosts it reaches, and at which addresses
 //	callers       how many commands each site has proposed lately
@@ -15,6 +16,7 @@
 //	levels        the rules of later releases
 //	voters        which hosts vote, and the members of the groups
 //	divergence    the comparison of histories between hosts
+//	trust         the keys of hosts that this one has missed, and the authority
 //	registration  the cluster's record of this host
 //
 // Groups (package groups): the namespace (meta.GroupNamespace) and VolumeGroups volume groups.
@@ -37,8 +39,8 @@
 //	I2 A log is created once. Groups are created or joined until cluster.json says that this
 //	   host is a member, and afterwards only under a new replica id.
 //	I3 Replica ids come from the namespace.
-//	I4 A host that was removed, or that runs an earlier start of its disk, is refused. What
-//	   this host knows about others never gets older, not even after a restart (view).
+//	I4 A host that was removed, that runs an earlier start of its disk, or whose key is not listed, is refused.
+//	   What this host knows about others never gets older, not even after a restart (view).
 //	I5 A command that must not be applied twice is applied at most once for each call of
 //	   Propose. An error other than ErrIndeterminate means that it was not applied (logclient).
 //	I6 A host ends if most voters of a group contradict its history (divergence).

@@ -13,6 +13,8 @@ import (
 	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/listing"
+	"scstore/internal/cluster/trust"
 	"scstore/internal/cluster/view"
 	"scstore/propagate/quicnet/authority"
 )
@@ -45,7 +47,14 @@ func (c *Cluster) NewToken(ctx context.Context, site meta.SiteID, ttl time.Durat
 	for _, s := range v.Sites {
 		known = known || s.Name == site
 	}
-	token, err := authority.NewToken(c.keys.Authority(), wallclock.Now().Add(ttl), c.joinAddresses(v))
+	pinned, err := c.keys.Authority(), error(nil)
+	if v.Authority.Certificate != "" { // This host may not have adopted it yet.
+		pinned, err = authority.Parse([]byte(v.Authority.Certificate))
+	}
+	if err != nil {
+		return authority.Token{}, fmt.Errorf("make a token: %w", err)
+	}
+	token, err := authority.NewToken(pinned, wallclock.Now().Add(ttl), c.joinAddresses(v))
 	if err != nil {
 		return authority.Token{}, fmt.Errorf("make a token: %w", err)
 	}
@@ -109,6 +118,12 @@ type Removal struct {
 	DryRun  bool
 	Records int // volumes and images of which it had data
 	Voters  int // of the namespace, afterwards
+
+	ExposesAuthority bool // its disk may have the key of the present authority
+
+	Record    meta.Host // from before the removal
+	Unaware   []string  // hosts that accept it until they have caught up with the log
+	Untracked []string  // hosts of earlier releases, which accept any certificate of the authority
 }
 
 // RemoveHost removes a host from the cluster for good: from every group, with everything
@@ -131,7 +146,13 @@ func (c *Cluster) RemoveHost(ctx context.Context, name string, dryRun bool) (Rem
 		return Removal{}, fmt.Errorf("remove host %q: %w", name, err)
 	}
 	c.log.Info("host removed", "host", name, "host_id", string(r.Disk), "site", string(r.Site))
+	r.Unaware = c.trust.Unaware(ctx, r.Disk)
 	return r, nil
+}
+
+// ReplaceAuthority is trust.Manager.Replace.
+func (c *Cluster) ReplaceAuthority(ctx context.Context, dryRun bool, waiting func([]trust.Laggard)) (trust.Replacement, error) {
+	return c.trust.Replace(ctx, dryRun, waiting)
 }
 
 // examine describes the removal of a host.
@@ -147,7 +168,13 @@ func (c *Cluster) examine(ctx context.Context, name string) (Removal, error) {
 	case h.Disk == c.disk:
 		return Removal{}, scstore.Hint(fmt.Errorf("a host cannot remove itself: %w", scstore.ErrInvalid), "run the command on another host")
 	}
-	r := Removal{Host: h.Name, Disk: h.Disk, Site: h.Site}
+	r := Removal{Host: h.Name, Disk: h.Disk, Site: h.Site, Record: h, Unaware: c.trust.Away(h.Disk)}
+	r.ExposesAuthority = listing.MayHoldAuthority(h) && (h.State != meta.HostRemoved || h.RemovedAt > v.Authority.DecidedAt)
+	for _, other := range v.Untracked() {
+		if other.Disk != h.Disk {
+			r.Untracked = append(r.Untracked, other.Name)
+		}
+	}
 	for _, g := range VolumeGroupIDs() {
 		if err := c.Read(ctx, g, func(s *meta.State) {
 			for _, record := range s.Records() {

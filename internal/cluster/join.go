@@ -16,6 +16,7 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/listing"
 	"scstore/internal/cluster/view"
 	"scstore/propagate/quicnet"
 	"scstore/propagate/quicnet/authority"
@@ -96,8 +97,10 @@ func parseJoin(b []byte, into any, format func() int) error {
 	return nil
 }
 
-// join asks the hosts in the token to admit this one, and stores their reply.
-func (c *Cluster) join(ctx context.Context, token authority.Token, conn net.PacketConn, listen string) (*authority.Keys, error) {
+// join asks the hosts in the token to admit this one, and stores their reply. A member passes its keys, and others nil.
+func (c *Cluster) join(
+	ctx context.Context, token authority.Token, keys *authority.Keys, conn net.PacketConn, listen string,
+) (*authority.Keys, error) {
 	old := c.file.Get()
 	host := cmp.Or(c.o.Host, old.Host, machineName())
 	a := ask{Format: joinFormat, Site: cmp.Or(c.o.Site, old.Site), Witness: c.o.Witness || old.Witness}
@@ -113,7 +116,8 @@ func (c *Cluster) join(ctx context.Context, token authority.Token, conn net.Pack
 	for _, name := range c.joinNames(host) {
 		c.log.Info("joining", "cluster", token.Cluster.String(), "host", name, "through", token.Addresses)
 		joined, err = quicnet.Join(ctx, quicnet.JoinOptions{
-			Token: token, Dir: c.keysDir(), Disk: c.o.Disk, Host: name, Payload: payload, Conn: conn, Logger: c.log, Again: old.Format > 0 && token.Incarnation > old.Incarnation,
+			Token: token, Dir: c.keysDir(), Disk: c.o.Disk, Host: name, Payload: payload, Conn: conn, Logger: c.log,
+			Keys: keys, Again: old.Format > 0 && token.Incarnation > old.Incarnation,
 			Keep: func(incarnation uint64, b []byte) error { return c.keepMembership(token, name, listen, incarnation, b) },
 		})
 		if !errors.Is(err, scstore.ErrExists) {
@@ -134,7 +138,7 @@ func (c *Cluster) join(ctx context.Context, token authority.Token, conn net.Pack
 	case err != nil:
 		return nil, err
 	}
-	return joined.Keys, nil
+	return joined.Keys, c.file.Change(func(p *clusterfile.Content) { p.Token = token.ID().String() })
 }
 
 // joinNames returns the names to try until one is free: the one that the user chose;
@@ -179,8 +183,9 @@ func (c *Cluster) keepMembership(token authority.Token, host, listen string, inc
 		}
 		if recovered {
 			next.Advertise, next.Advertised = p.Advertise, p.Advertised
-		} else if p.Stage == clusterfile.StageMember { // its certificate had expired
-			next.Stage, next.Groups, next.Known = p.Stage, p.Groups, p.Known
+		} else if p.Stage == clusterfile.StageMember {
+			next.Stage, next.Groups, next.Advertise, next.Advertised = p.Stage, p.Groups, p.Advertise, p.Advertised
+			next.Known = p.Known.Merge(m.Known)
 		}
 		*p = next
 	})
@@ -208,17 +213,17 @@ func (c *Cluster) admit(ctx context.Context, r quicnet.JoinRequest) ([]byte, err
 		seen = from.Addr().Unmap().String()
 		a.Addresses = compact(append(a.Addresses, net.JoinHostPort(seen, a.Port)))
 	}
-	site, renewed, err := c.checkJoin(ctx, r, a)
+	site, before, renewed, err := c.checkJoin(ctx, r, a)
 	if err != nil {
 		return nil, err
 	}
-	disk := r.Disk.Disk()
+	disk, fingerprint := r.Disk.Disk(), listing.Admitted(before, r.Key)
 	ops := []meta.Op{
 		meta.UseToken{Hash: meta.TokenHash(r.Token), Disk: disk},
-		meta.AddHost{Disk: disk, Name: r.Host, Site: site, Witness: a.Witness, Fingerprint: r.Key, Addresses: a.Addresses},
+		meta.AddHost{Disk: disk, Name: r.Host, Site: site, Witness: a.Witness, Fingerprint: fingerprint, Addresses: a.Addresses},
 	}
 	if renewed {
-		ops = append(ops, meta.UpdateHost{Disk: disk, Fingerprint: r.Key, Addresses: a.Addresses})
+		ops = append(ops, meta.UpdateHost{Disk: disk, Fingerprint: fingerprint, Addresses: a.Addresses})
 	}
 	for _, op := range ops {
 		if _, err := c.client.ProposeRetrying(ctx, meta.GroupNamespace, op); err != nil {
@@ -244,8 +249,10 @@ func (c *Cluster) admit(ctx context.Context, r quicnet.JoinRequest) ([]byte, err
 }
 
 // checkJoin checks a request before anything is changed, so that a refusal has no effect.
-// renewed: a known host has a new key and a new token.
-func (c *Cluster) checkJoin(ctx context.Context, r quicnet.JoinRequest, a ask) (site meta.SiteID, renewed bool, err error) {
+// It returns the record that the host has already, if any. renewed: that host has a new token.
+func (c *Cluster) checkJoin(
+	ctx context.Context, r quicnet.JoinRequest, a ask,
+) (site meta.SiteID, known meta.Host, renewed bool, err error) {
 	disk := r.Disk.Disk()
 	var tokens []meta.Token
 	v := &view.View{}
@@ -253,33 +260,33 @@ func (c *Cluster) checkJoin(ctx context.Context, r quicnet.JoinRequest, a ask) (
 		tokens = s.Tokens()
 		v.Read(s)
 	}); err != nil {
-		return "", false, err
+		return "", known, false, err
 	}
 	i := slices.IndexFunc(tokens, func(t meta.Token) bool { return t.Hash == meta.TokenHash(r.Token) })
 	if i < 0 {
-		return "", false, meta.Result{Code: meta.CodeNoToken}.Err()
+		return "", known, false, meta.Result{Code: meta.CodeNoToken}.Err()
 	}
 	token := tokens[i]
 	known, isKnown := v.Hosts[disk]
 	same, nameTaken := v.ByName(r.Host)
 	switch {
 	case token.UsedBy != "" && token.UsedBy != disk:
-		return "", false, meta.Result{Code: meta.CodeTokenUsed}.Err()
+		return "", known, false, meta.Result{Code: meta.CodeTokenUsed}.Err()
 	case isKnown && known.State == meta.HostRemoved:
-		return "", false, meta.Result{Code: meta.CodeDiskRemoved}.Err()
+		return "", known, false, meta.Result{Code: meta.CodeDiskRemoved}.Err()
 	case a.Site != "" && a.Site != token.Site:
-		return "", false, fmt.Errorf("the token is for site %q, not for %q: %w", token.Site, a.Site, scstore.ErrInvalid)
+		return "", known, false, fmt.Errorf("the token is for site %q, not for %q: %w", token.Site, a.Site, scstore.ErrInvalid)
 	case nameTaken && same.Disk != disk && same.State != meta.HostRemoved:
-		return "", false, fmt.Errorf("a host of site %q has the name %q: %w", same.Site, r.Host, scstore.ErrExists)
+		return "", known, false, fmt.Errorf("a host of site %q has the name %q: %w", same.Site, r.Host, scstore.ErrExists)
 	case isKnown && (known.Name != r.Host || known.Site != token.Site):
-		return "", false, fmt.Errorf("this disk is host %q of site %q: %w", known.Name, known.Site, scstore.ErrExists)
-	case isKnown && token.UsedBy == disk && known.Fingerprint != r.Key:
-		return "", false, fmt.Errorf("the token was used by this disk with another key: %w", scstore.ErrInvalid)
+		return "", known, false, fmt.Errorf("this disk is host %q of site %q: %w", known.Name, known.Site, scstore.ErrExists)
+	case isKnown && token.UsedBy == disk && !listing.HasKey(known, r.Key):
+		return "", known, false, fmt.Errorf("the token was used by this disk with another key: %w", scstore.ErrInvalid)
 	}
 	if v.Replica(meta.GroupNamespace, disk) == 0 {
 		err = c.permitMember(ctx, len(v.Members[meta.GroupNamespace]))
 	}
-	return token.Site, isKnown && token.UsedBy == "", err
+	return token.Site, known, isKnown && token.UsedBy == "", err
 }
 
 // permitMember lets a cluster with this many hosts take one more. Errors: ErrDenied if it is full; those of Raise.

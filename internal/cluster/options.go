@@ -19,6 +19,7 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/listing"
 	"scstore/internal/cluster/voters"
 	"scstore/propagate/quicnet/authority"
 )
@@ -64,6 +65,9 @@ type Options struct {
 	// behind NAT. It is stored in cluster.json. Default: that in cluster.json.
 	// AdvertiseAuto alone returns to the machine's addresses.
 	Advertise []string
+
+	// Encryption is that of Dir. The cluster records it.
+	Encryption listing.Encryption
 
 	// StartBytes is the free disk space that the rest of this host needs to start. As much
 	// is reserved for that (see MakeRoom).

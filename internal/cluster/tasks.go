@@ -36,6 +36,7 @@ func (c *Cluster) Start(_ context.Context) error {
 	c.wg.Go(func() { c.every(func() { c.levels.Poll(c.ctx) }) })
 	c.wg.Go(func() { c.divergence.Run(c.ctx) })
 	c.wg.Go(func() { c.every(c.connect) })
+	c.wg.Go(func() { c.every(func() { c.trust.Inquire(c.ctx) }) })
 	for _, g := range groups.All() {
 		reconciler := c.voters.Reconciler(g)
 		c.wg.Go(func() { c.every(func() { reconciler.Step(c.ctx) }) })
@@ -97,23 +98,7 @@ func (c *Cluster) maintain(ctx context.Context) error {
 	if leader, ok := c.Leader(meta.GroupNamespace); ok && leader == c.disk {
 		err = c.voters.Record(ctx, v)
 	}
-	if !c.keys.Authority().HoldsKey() && v.KeepsKey(c.disk) {
-		err = errors.Join(err, c.fetchKey(ctx))
-	}
-	return err
-}
-
-// fetchKey fetches the authority's key, so that hosts can join through this one.
-func (c *Cluster) fetchKey(ctx context.Context) error {
-	var errs []error
-	for _, disk := range c.view.Load().KeyHolders(c.disk) {
-		err := c.net.FetchAuthority(ctx, disk)
-		if err == nil {
-			return nil
-		}
-		errs = append(errs, err)
-	}
-	return errors.Join(errs...)
+	return errors.Join(err, c.trust.Step(ctx))
 }
 
 // connect opens the missing connections with other hosts.

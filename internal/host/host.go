@@ -228,8 +228,8 @@ func (h *Host) openServers(secure *tls.Config) {
 	}
 	if h.openStack != nil {
 		server := openstack.New(openstack.Options{
-			Service: service, Jobs: h.api, Log: h.cluster, Host: h.cluster.Host(), Dir: h.o.Dir, Authority: h.cluster.Net().Authority().Certificate(), Logger: h.log,
-			Tell: h.audit.Tell,
+			Service: service, Jobs: h.api, Log: h.cluster, Host: h.cluster.Host(), Dir: h.o.Dir, Logger: h.log,
+			Tell: h.audit.Tell, Authority: func() []byte { return h.cluster.Net().Authority().Certificate() },
 		})
 		l := tls.NewListener(limited{h.openStack, make(chan struct{}, min(clients, MaxSecureConnections))}, secure)
 		h.parts = append(h.parts, part{serve: func(context.Context) error { return server.Serve(l) }, close: server.Close})
@@ -360,7 +360,7 @@ func (h *Host) disk() meta.HostID { return h.folder.ID.Disk() }
 
 // SecureAddrs returns the addresses for clients with TLS, for those who want to show them. An
 // empty Address: there is none.
-func (h *Host) SecureAddrs() []api.Addr { return []api.Addr{h.o.apiTLS, h.o.nbdTLS} }
+func (h *Host) SecureAddrs() []api.Addr { return []api.Addr{h.pinnedAPI(), h.o.nbdTLS} }
 
 // OpenStackAddr returns the address of the OpenStack API; an empty Address if there is none.
 func (h *Host) OpenStackAddr() api.Addr { return h.o.openStack }

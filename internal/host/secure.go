@@ -1,6 +1,7 @@
 package host
 
 import (
+	"bytes"
 	"context"
 	"crypto/ecdsa"
 	"crypto/elliptic"
@@ -18,6 +19,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/api"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/control"
 	"scstore/propagate/quicnet/authority"
@@ -46,15 +48,14 @@ func (h *Host) serverTLS(ctx context.Context) (config *tls.Config, err error) {
 		return nil, fmt.Errorf("read the authority's certificate: %w", err)
 	}
 	config = &tls.Config{ClientAuth: tls.RequestClientCert, ClientCAs: x509.NewCertPool()}
-	config.ClientCAs.AddCert(root) // else browsers would ask people to choose among all their certificates
+	// Without this, browsers would ask people to choose among all their certificates. Only the name is sent, which a new authority keeps.
+	config.ClientCAs.AddCert(root)
 	if h.o.TLSCert != "" {
 		own := &ownCertificate{cert: h.o.TLSCert, key: h.o.TLSKey, log: h.log}
 		config.GetCertificate = own.get
 		_, err = own.get(nil)
 		return config, err
 	}
-	fingerprint := h.cluster.Net().Authority().Fingerprint()
-	h.o.apiTLS.Authority = fingerprint.String()
 	issued := &issuedCertificate{h: h}
 	config.GetCertificate = issued.get
 	ctx, cancel := context.WithTimeout(ctx, firstCertificate)
@@ -67,26 +68,50 @@ func (h *Host) serverTLS(ctx context.Context) (config *tls.Config, err error) {
 	return config, nil
 }
 
-// issuedCertificate is a certificate of the cluster's authority, which this host renews.
-type issuedCertificate struct {
-	h     *Host
-	names []string // for which it was issued; only keep uses them
-	now   atomic.Pointer[tls.Certificate]
+// pinnedAPI returns the address of the API with TLS, with the fingerprint of the authority that has issued its certificate.
+func (h *Host) pinnedAPI() api.Addr {
+	addr := h.o.apiTLS
+	if addr.Address != "" && h.o.TLSCert == "" {
+		addr.Authority = h.cluster.Net().Authority().Fingerprint().String()
+	}
+	return addr
 }
 
-func (c *issuedCertificate) get(*tls.ClientHelloInfo) (*tls.Certificate, error) {
+// issuedCertificate is a certificate of the cluster's authority, which this host renews.
+type issuedCertificate struct {
+	h       *Host
+	keeping sync.Mutex // held while keep runs
+	names   []string   // for which it was issued; only keep uses them
+	now     atomic.Pointer[tls.Certificate]
+}
+
+// get returns the certificate for a handshake. The first one after the authority was replaced waits for a new certificate.
+func (c *issuedCertificate) get(hello *tls.ClientHelloInfo) (*tls.Certificate, error) {
+	if cert := c.now.Load(); cert != nil && c.outdated(cert) {
+		ctx, cancel := context.WithTimeout(hello.Context(), firstCertificate)
+		defer cancel()
+		c.keep(ctx)
+	}
 	if cert := c.now.Load(); cert != nil {
 		return cert, nil
 	}
 	return nil, fmt.Errorf("this host has no certificate for clients yet: %w", scstore.ErrUnreachable)
 }
 
-// keep renews the certificate at half of its life, and when the host gets other addresses. If
+// outdated reports whether a certificate is of a former authority.
+func (c *issuedCertificate) outdated(cert *tls.Certificate) bool {
+	return !bytes.Equal(cert.Certificate[1], c.h.cluster.Net().Authority().Certificate())
+}
+
+// keep renews the certificate at half of its life, when the host gets other addresses, and when the authority is replaced. If
 // that fails, the old one stays in force.
 func (c *issuedCertificate) keep(ctx context.Context) {
+	c.keeping.Lock()
+	defer c.keeping.Unlock()
 	names := c.h.doorNames()
 	old := c.now.Load()
-	if old != nil && slices.Equal(names, c.names) && wallclock.Now().Before(old.Leaf.NotAfter.Add(-authority.DefaultLifetime/2)) {
+	young := old != nil && wallclock.Now().Before(old.Leaf.NotAfter.Add(-authority.DefaultLifetime/2))
+	if young && slices.Equal(names, c.names) && !c.outdated(old) {
 		return
 	}
 	cert, err := c.h.issue(ctx, names)
@@ -108,8 +133,8 @@ func (h *Host) issue(ctx context.Context, names []string) (*tls.Certificate, err
 	if err != nil {
 		return nil, err
 	}
-	net := h.cluster.Net()
-	der, err := net.Certify(ctx, request)
+	issuer := h.cluster.Net().Authority() // If it is replaced meanwhile, the result is outdated, and is issued again.
+	der, err := h.cluster.Net().Certify(ctx, request)
 	if err != nil {
 		return nil, err
 	}
@@ -118,7 +143,7 @@ func (h *Host) issue(ctx context.Context, names []string) (*tls.Certificate, err
 		return nil, fmt.Errorf("read the new certificate: %w", err)
 	}
 	// The authority's certificate follows, so that clients can pin its fingerprint.
-	return &tls.Certificate{Certificate: [][]byte{der, net.Authority().Certificate()}, PrivateKey: key, Leaf: leaf}, nil
+	return &tls.Certificate{Certificate: [][]byte{der, issuer.Certificate()}, PrivateKey: key, Leaf: leaf}, nil
 }
 
 // doorNames returns the names and addresses under which clients may reach this host, sorted.

@@ -41,7 +41,7 @@ func (h *Host) openServices(ctx context.Context) error {
 		Here: h.disk(), Log: h.cluster, Client: h.Client, Names: h.Census.NamesByID, NATVia: h.NATVia, Work: h.work, Silent: h.Silent,
 		Readings: func() []replica.Reading { return replica.Readings(h.replicas) },
 	}
-	h.Members = &members.Members{Log: h.cluster, Finder: h.finder, Logger: h.log}
+	h.Members = &members.Members{Log: h.cluster, Finder: h.finder, Logger: h.log, BackupSecrets: h.backups.Secrets}
 	if !h.o.withoutCompute {
 		h.openCompute(networkCluster)
 	}
@@ -119,13 +119,19 @@ func (h *Host) openHealth() *condition {
 		return cmp.Or(name, id)
 	}
 	return health.New(health.Options{
-		About: api.Status{Version: h.o.Version, PID: os.Getpid(), StartedAt: h.started.UTC(), Dir: h.o.Dir,
-			API: h.o.apiAddr.String(), NBD: h.o.nbdAddr.String(), APITLS: h.o.apiTLS.String(), NBDTLS: h.o.nbdTLS.String(),
-		},
+		About: h.about,
 		Conns: h.Conns, Entrances: h.entrances, Store: h.folder.Examined(h.blocks), Cluster: h.cluster, Volumes: h.Census,
 		Problems: h.problems, HostProblems: h.hostProblems, Examine: h.guestFindings, Losses: &h.lost,
 		Drains: h.drains, Traffic: h.traffic, NameOf: nameOf, Logger: h.log,
 	})
+}
+
+// about is that of health.Options.
+func (h *Host) about() api.Status {
+	return api.Status{
+		Version: h.o.Version, PID: os.Getpid(), StartedAt: h.started.UTC(), Dir: h.o.Dir,
+		API: h.o.apiAddr.String(), NBD: h.o.nbdAddr.String(), APITLS: h.pinnedAPI().String(), NBDTLS: h.o.nbdTLS.String(),
+	}
 }
 
 // hostProblems is that of health.Options.

@@ -13,14 +13,15 @@ func (n *Net) Authority() *authority.Authority { return n.o.Keys.Authority() }
 // This host signs it if it has the authority's key, or else the first holder that answers.
 // Errors: ErrInvalid; ErrUnreachable if no holder answers.
 func (n *Net) Certify(ctx context.Context, request []byte) (der []byte, err error) {
-	if a := n.Authority(); a.HoldsKey() {
+	a := n.Authority()
+	if a.HoldsKey() {
 		return a.Certify(request, n.clocks.now())
 	}
 	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
 	defer cancel()
 	err = n.askHolders(ctx, kindCertify, request, func(got []byte) error {
 		der = got
-		return nil
+		return a.CheckIssued(got) // While the authority is replaced, a holder may use another one.
 	})
 	return der, err
 }

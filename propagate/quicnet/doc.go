@@ -5,8 +5,9 @@
 //
 // # A connection
 //
-// The dialing host knows the disk id of its peer. TLS proves the identity in the
-// certificates (package authority) of both ends, with a full handshake each time. Then each
+// The dialing host knows the disk id of its peer. TLS proves that both ends have the keys
+// in their certificates (package authority), with a full handshake each time, and
+// Options.Standing says whether those are the keys of their identities. Then each
 // end sends a hello on the control stream: cluster, incarnation, wire versions, disk, name,
 // boot number, clock. A mismatch is refused with a code and a sentence, counted by reason,
 // and logged at a limited rate. So are aborted handshakes, invalid streams, and packets
@@ -34,7 +35,8 @@
 //
 //	I1 No stream is served, and no request executed, before both ends of its connection have
 //	   passed the hello. A connection for joining gets one stream and one answer.
-//	I2 Peer is what the certificate proves. A contradicting hello is refused.
+//	I2 Peer is the identity in the certificate. A contradicting hello is refused, and so is
+//	   a key that is KeyUnlisted, for connections and for tunnels.
 //	I3 A joining host sends the token's secret only to a host that has proved that it
 //	   belongs to the authority in the token.
 //	I4 The limits in options.go and wire.go bound the memory that a peer can use on this
@@ -46,6 +48,7 @@
 //	I7 After Close no handler runs, unless Close returned an error.
 //
 // Lock order: peer.mu, then Net.mu; windows.mu is a leaf. Nothing waits under them.
+// Net.renewing comes before all of them.
 //
 // Concurrency: one goroutine accepts connections, one for each connection accepts streams,
 // and one for each stream serves it. One closes idle connections, one widens the pools and

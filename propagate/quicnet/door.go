@@ -10,7 +10,6 @@ import (
 	"github.com/quic-go/quic-go"
 
 	"scstore"
-	"scstore/propagate/quicnet/authority"
 )
 
 // reason is why a connection was refused. It is the label of the counter.
@@ -25,6 +24,7 @@ const (
 	reasonIdentity    reason = "identity"    // claims another identity than its certificate
 	reasonSelf        reason = "self"        // a copy of this host
 	reasonDenied      reason = "denied"      // removed, or started from an old copy
+	reasonUnlisted    reason = "unlisted"    // has a certificate of the authority, but a key that the cluster does not list
 	reasonMalformed   reason = "malformed"   // malformed bytes
 	reasonTimeout     reason = "timeout"     // did not send enough in time
 	reasonLimit       reason = "limit"       // too many at once
@@ -38,7 +38,7 @@ const (
 // reasons lists the reasons for connections.
 var reasons = []reason{
 	reasonCertificate, reasonHandshake, reasonCluster, reasonIncarnation, reasonVersion, reasonIdentity, reasonSelf, reasonDenied,
-	reasonMalformed, reasonTimeout, reasonLimit, reasonToken, reasonName, reasonJoin,
+	reasonUnlisted, reasonMalformed, reasonTimeout, reasonLimit, reasonToken, reasonName, reasonJoin,
 }
 
 // streamReasons lists the reasons for streams.
@@ -73,7 +73,7 @@ func (n *Net) hello(slot int) hello {
 }
 
 // check compares a hello with the peer's certificate and with this host.
-func (n *Net) check(h hello, id authority.Identity, addr net.Addr) (Peer, error) {
+func (n *Net) check(h hello, id credential, addr net.Addr) (Peer, error) {
 	own := n.o.Keys.Identity()
 	switch {
 	case h.min > n.wireMax:
@@ -96,7 +96,7 @@ func (n *Net) check(h hello, id authority.Identity, addr net.Addr) (Peer, error)
 	if err := n.o.Allowed(p); err != nil {
 		return Peer{}, refuse(reasonDenied, err)
 	}
-	return p, nil
+	return p, n.checkStanding(id)
 }
 
 // meet reads the peer's hello from the control stream and checks it.
@@ -109,7 +109,7 @@ func (n *Net) meet(s *quic.Stream, conn *quic.Conn) (Peer, hello, error) {
 	if err != nil {
 		return Peer{}, hello{}, refuse(reasonMalformed, err)
 	}
-	id, cert, err := n.identify(conn.ConnectionState().TLS)
+	id, err := n.identify(conn.ConnectionState().TLS)
 	if err != nil {
 		return Peer{}, hello{}, refuse(reasonCertificate, err)
 	}
@@ -118,7 +118,10 @@ func (n *Net) meet(s *quic.Stream, conn *quic.Conn) (Peer, hello, error) {
 		return Peer{}, hello{}, err
 	}
 	n.clocks.heard(p.Disk, h.clock.Add(conn.ConnectionStats().SmoothedRTT/2), time.Since(n.clocks.begun))
-	return p, h, n.timely(p, cert)
+	if id.standing == KeyListed {
+		return p, h, nil
+	}
+	return p, h, n.timely(p, id.cert)
 }
 
 // timely refuses a certificate that is not valid now. By then both ends know the difference

@@ -109,7 +109,10 @@ func (n *Net) serveTCP(tcp net.Conn, known func()) {
 // welcomeTunnel reads the hello of a tunnel. It checks only what a route needs: every connection in the
 // tunnel has its own handshake and hello.
 func (n *Net) welcomeTunnel(conn *tls.Conn) (*tunnel, error) {
-	id, _, err := n.identify(conn.ConnectionState())
+	id, err := n.identify(conn.ConnectionState())
+	if err == nil {
+		err = n.checkStanding(id)
+	}
 	if err != nil {
 		return nil, err
 	}

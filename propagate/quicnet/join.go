@@ -155,11 +155,13 @@ func joinReason(err error) reason {
 
 // JoinOptions are the options of Join.
 type JoinOptions struct {
-	Token   authority.Token
-	Dir     string // folder for the keys
-	Disk    scstore.StoreID
-	Host    string
-	Again   bool           // the host is a member of an earlier incarnation
+	Token authority.Token
+	Dir   string // folder for the keys
+	Disk  scstore.StoreID
+	Host  string
+	Again bool // the host is a member of an earlier incarnation
+	// Keys are those of a member that joins again, which keeps its key; nil for any other host.
+	Keys    *authority.Keys
 	Payload []byte         // sent to the cluster: site, addresses; at most MaxJoinPayloadBytes
 	Conn    net.PacketConn // socket to use; nil: any UDP port. It stays open
 	// Keep, if not nil, is called with the cluster's reply before the keys are stored.
@@ -199,10 +201,7 @@ func Join(ctx context.Context, o JoinOptions) (Joined, error) {
 	if now := wallclock.Now(); now.After(o.Token.Expires) {
 		o.Logger.Warn("token has expired by this host's clock", "expires", o.Token.Expires, "now", now)
 	}
-	admission, err := authority.NewAdmission(o.Dir, wallclock.Now())
-	if errors.Is(err, scstore.ErrExists) && o.Again {
-		admission, err = authority.NewReadmission(o.Dir)
-	}
+	admission, err := o.admission()
 	if err != nil {
 		return Joined{}, fmt.Errorf("join: %w", err)
 	}
@@ -230,6 +229,18 @@ func Join(ctx context.Context, o JoinOptions) (Joined, error) {
 		failed = append(failed, err)
 	}
 	return Joined{}, all(failed)
+}
+
+// admission returns the key with which the host asks to join.
+func (o JoinOptions) admission() (*authority.Admission, error) {
+	if o.Keys != nil {
+		return o.Keys.Readmission()
+	}
+	admission, err := authority.NewAdmission(o.Dir, wallclock.Now())
+	if errors.Is(err, scstore.ErrExists) && o.Again {
+		return authority.NewReadmission(o.Dir)
+	}
+	return admission, err
 }
 
 // final reports whether every host would give the same answer.

@@ -20,6 +20,9 @@ const (
 	KindEntries Kind = 11 // request: compares the entries of a group's log, if KindPast finds a difference
 	KindWhere   Kind = 12 // request: the addresses of a third host
 
+	KindTrust     Kind = 13 // request: which hosts and which authority a host trusts (internal/cluster/trust)
+	KindAuthority Kind = 14 // request: a host creates the cluster's next authority
+
 	KindVolumes   Kind = 16 // stream: manifests and blocks (propagate.Serve)
 	KindPrepare   Kind = 17 // request: a hand-off's PREPARE; the answer is READY
 	KindRelease   Kind = 18 // request: a hand-off's RELEASE
@@ -56,7 +59,7 @@ var kindNames = map[Kind]string{
 	KindRaftMessages: "raft messages", KindRaftSnapshots: "raft snapshots", KindLead: "lead", KindHello: "hello", KindPast: "past", KindEntries: "entries",
 	KindVolumes: "volumes", KindPrepare: "prepare", KindRelease: "release", KindHolds: "holds", KindAlive: "alive", KindNewest: "newest", KindPush: "push", KindDigest: "digest",
 	KindTrace: "trace", KindReceived: "received", KindContent: "content", KindNotice: "notice", KindReady: "ready", KindForwardIO: "forwarded I/O",
-	KindKeep: "keep", KindAppend: "append",
+	KindTrust: "trust", KindAuthority: "authority", KindKeep: "keep", KindAppend: "append",
 	KindForward: "forward", KindConsole: "console", KindMemory: "memory", KindAPI: "api", KindFrame: "frame", KindStraggler: "straggler", KindConnections: "connections",
 	kindRenew: "renew", kindAuthorityKey: "authority key", kindClock: "clock", kindCertify: "certify",
 }

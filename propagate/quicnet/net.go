@@ -60,6 +60,8 @@ type Net struct {
 	cancel context.CancelCauseFunc
 	wg     sync.WaitGroup
 
+	renewing sync.Mutex // held while the host's certificate is replaced, also while another host is asked for it
+
 	mu        sync.Mutex // guards everything below
 	closed    bool
 	started   bool

@@ -61,6 +61,19 @@ type Peer struct {
 	Addr    string // its current address
 }
 
+// Standing is what the cluster's list of hosts says about the key that a peer shows.
+type Standing uint8
+
+// The standings.
+const (
+	// KeyUnlisted refuses the peer, whoever has signed its certificate.
+	KeyUnlisted Standing = iota
+	// KeyListed proves the peer's identity. The issuer and the times of its certificate do not matter.
+	KeyListed
+	// KeyUntracked says that the list cannot tell. The peer needs a valid certificate of this host's authority.
+	KeyUntracked
+)
+
 // JoinRequest is the request of a new host. The token was not checked yet.
 type JoinRequest struct {
 	Token   authority.TokenID
@@ -100,6 +113,12 @@ type Options struct {
 	// Allowed returns an error for a host that may not connect. The peer gets the error.
 	// nil: every host of the cluster may.
 	Allowed func(Peer) error
+	// Standing looks up the key of a peer that claims an identity of this cluster. keys is its
+	// authority.Lineage. It must not wait. nil: every key is KeyUntracked.
+	Standing func(id authority.Identity, keys []authority.KeyID) Standing
+	// KeepHostKey reports whether a renewal must keep the host's key, because a peer that is
+	// away might not recognize a fresh one; nil: never.
+	KeepHostKey func() bool
 	// Joiner admits new hosts; nil: none can join through this host.
 	Joiner Joiner
 	// MayHoldKey reports whether a host may have the authority's key; nil: none may.
@@ -134,6 +153,12 @@ func (o Options) withDefaults() Options {
 	}
 	if o.Allowed == nil {
 		o.Allowed = func(Peer) error { return nil }
+	}
+	if o.Standing == nil {
+		o.Standing = func(authority.Identity, []authority.KeyID) Standing { return KeyUntracked }
+	}
+	if o.KeepHostKey == nil {
+		o.KeepHostKey = func() bool { return false }
 	}
 	if o.MayHoldKey == nil {
 		o.MayHoldKey = func(Peer) bool { return false }

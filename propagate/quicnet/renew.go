@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"scstore"
+	"scstore/propagate/quicnet/authority"
 )
 
 // Times of renewals.
@@ -87,29 +88,63 @@ func (n *Net) renewable() error {
 	return n.clocks.agreed(len(n.all()) == 0)
 }
 
-// RenewCertificate replaces the host's certificate and key now. The host issues the
-// certificate itself if it has the authority's key. Otherwise the first of
-// Options.KeyHolders that answers does. Open connections keep the old one.
+// RenewCertificate replaces the host's certificate now, and its key unless Options.KeepHostKey
+// objects. The host issues the certificate itself if it has the authority's key. Otherwise the
+// first of Options.KeyHolders that answers does. Open connections keep the old one.
 //
 // Durability: the new one is on stable storage when RenewCertificate returns.
 // Errors: ErrUnreachable if no holder of the key answers; otherwise the holder's. The old
 // certificate then stays in force.
 func (n *Net) RenewCertificate(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
-	defer cancel()
-	keys := n.o.Keys
-	renewal, err := keys.Renew()
+	n.renewing.Lock()
+	defer n.renewing.Unlock()
+	return n.renewUnder(ctx, n.Authority())
+}
+
+// NextAuthority returns the authority with which this host proposes to replace the present one; see authority.Keys.Successor.
+// Errors: ErrBusy while the clocks of the hosts disagree.
+func (n *Net) NextAuthority() (*authority.Authority, error) {
+	if err := n.clocks.agreed(true); err != nil {
+		return nil, err
+	}
+	return n.o.Keys.Successor(n.clocks.now())
+}
+
+// AdoptAuthority makes this host give up its authority for another one, and renews its certificate under that. Peers accept the
+// host before and after only if they list its key.
+//
+// Durability and errors: as RenewCertificate.
+func (n *Net) AdoptAuthority(ctx context.Context, next *authority.Authority) error {
+	n.renewing.Lock()
+	defer n.renewing.Unlock()
+	next, err := n.o.Keys.Prepared(next)
 	if err != nil {
 		return err
 	}
-	if a := keys.Authority(); a.HoldsKey() {
-		der, err := a.Issue(renewal.Request(), keys.Identity(), n.clocks.now(), n.o.Lifetime)
-		if err != nil {
-			return err
-		}
-		return renewal.Complete(der, n.clocks.now())
+	return n.renewUnder(ctx, next)
+}
+
+// renewUnder gets a certificate of an authority, and puts both in force. renewing is held.
+func (n *Net) renewUnder(ctx context.Context, a *authority.Authority) error {
+	ctx, cancel := context.WithTimeout(ctx, renewTimeout)
+	defer cancel()
+	begin := n.o.Keys.Renew
+	if n.o.KeepHostKey() {
+		begin = n.o.Keys.Extend
 	}
-	return n.askHolders(ctx, kindRenew, renewal.Request(), func(der []byte) error { return renewal.Complete(der, n.clocks.now()) })
+	renewal, err := begin()
+	if err != nil {
+		return err
+	}
+	complete := func(der []byte) error { return renewal.CompleteUnder(a, der, n.clocks.now()) }
+	if !a.HoldsKey() {
+		return n.askHolders(ctx, kindRenew, renewal.Request(), complete)
+	}
+	der, err := a.Issue(renewal.Request(), n.o.Keys.Identity(), n.clocks.now(), n.o.Lifetime)
+	if err != nil {
+		return err
+	}
+	return complete(der)
 }
 
 // askHolders requests a certificate from the holders of the authority's key, until take

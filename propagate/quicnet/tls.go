@@ -51,7 +51,7 @@ func (n *Net) serverTLS() *tls.Config {
 		peer.GetCertificate = n.certificate
 		peer.ClientAuth = tls.RequireAnyClientCert
 		peer.VerifyConnection = func(state tls.ConnectionState) error {
-			_, _, err := n.identify(state)
+			_, err := n.identify(state) // A key that is not listed is refused after the hello, where the reason can be told.
 			if err != nil && heard(client.Context()) {
 				n.admission.refused(addr, refuse(reasonCertificate, err))
 			}
@@ -74,26 +74,49 @@ func (n *Net) clientTLS(disk scstore.StoreID) *tls.Config {
 	config.InsecureSkipVerify = true // VerifyConnection checks more than the name
 	config.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return n.o.Keys.Certificate(), nil }
 	config.VerifyConnection = func(state tls.ConnectionState) error {
-		id, cert, err := n.identify(state)
+		c, err := n.identify(state)
 		if err != nil {
-			return n.foreign(cert, err)
+			return n.foreign(c.cert, err)
 		}
-		if id.Disk != disk {
-			return refuse(reasonIdentity, fmt.Errorf("dialed disk %s, but %s with disk %s answers: %w", disk, id.Host, id.Disk, scstore.ErrInvalid))
+		if c.Disk != disk {
+			return refuse(reasonIdentity, fmt.Errorf("dialed disk %s, but %s with disk %s answers: %w", disk, c.Host, c.Disk, scstore.ErrInvalid))
 		}
-		return nil
+		return n.checkStanding(c)
 	}
 	return config
 }
 
-// identify returns the identity of the peer in a handshake, at any time. timely checks the
-// certificate's validity later, when the difference between the clocks is known.
-func (n *Net) identify(state tls.ConnectionState) (authority.Identity, *x509.Certificate, error) {
+// credential is what a peer has shown in a handshake.
+type credential struct {
+	authority.Identity
+	cert     *x509.Certificate
+	standing Standing
+}
+
+// identify accepts a listed key, or a certificate of this host's authority at any time. That admits nobody yet: checkStanding
+// follows, and timely once the difference between the clocks is known. The result has the certificate also after an error.
+func (n *Net) identify(state tls.ConnectionState) (c credential, err error) {
 	if len(state.PeerCertificates) == 0 {
-		return authority.Identity{}, nil, fmt.Errorf("no certificate: %w", scstore.ErrInvalid)
+		return c, fmt.Errorf("no certificate: %w", scstore.ErrInvalid)
 	}
-	id, err := n.o.Keys.Authority().Identify(state.PeerCertificates[0].Raw)
-	return id, state.PeerCertificates[0], err
+	c.cert = state.PeerCertificates[0]
+	if c.Identity, err = authority.Claimed(c.cert); err == nil && c.Cluster == n.o.Keys.Identity().Cluster {
+		c.standing = n.o.Standing(c.Identity, authority.Lineage(state.PeerCertificates))
+	}
+	if c.standing == KeyListed {
+		return c, nil
+	}
+	c.Identity, err = n.o.Keys.Authority().Identify(c.cert.Raw)
+	return c, err
+}
+
+// checkStanding refuses a peer that has only the authority's signature. Whoever has the disk of a former voter can make that.
+func (n *Net) checkStanding(c credential) error {
+	if c.standing != KeyUnlisted {
+		return nil
+	}
+	err := fmt.Errorf("the key of %s is not in the list of hosts that %s has: %w", c.Host, n.o.Keys.Identity().Host, scstore.ErrInvalid)
+	return refuse(reasonUnlisted, scstore.Hint(err, "if this lasts, join the host that was away again, with its folder and a new token"))
 }
 
 // quicConfig returns the configuration of an end. Only the dialing end keeps a connection

@@ -45,7 +45,7 @@ const (
 	HostRemoved HostState = 3 // its disk id is never used again
 )
 
-// Fingerprint is the SHA-256 of a host's certificate.
+// Fingerprint identifies a host's key. The state does not look into it.
 type Fingerprint [32]byte
 
 // Host is a machine of the cluster.
@@ -110,7 +110,7 @@ type AddHost struct {
 	Addresses   []string
 }
 
-// UpdateHost sets a host's addresses and certificate, and makes it active if requested.
+// UpdateHost sets a host's addresses and fingerprint, and makes it active if requested.
 // Errors: ErrNotFound, ErrFenced for a disk that was removed.
 type UpdateHost struct {
 	Disk        scstore.DiskID

@@ -18,6 +18,7 @@ type State struct {
 	members map[scstore.GroupID]*members
 
 	firstSite scstore.SiteID // empty: see FirstSite
+	authority Authority
 }
 
 // Subject is a State with the methods that only package meta and other subjects call.
@@ -97,6 +98,7 @@ func (s Subject) Lapse(l subject.Lapse) (ended bool, each []subject.Result) {
 func (s Subject) Reincarnate(survivor scstore.DiskID) {
 	s.cluster.Incarnation++
 	clear(s.tokens)
+	s.authority.Certificate, s.authority.Pending = "", false // The others get the survivor's when they join again.
 	s.firstSite = ""
 	for _, g := range s.members {
 		g.List = nil

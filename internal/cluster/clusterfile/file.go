@@ -67,6 +67,7 @@ type Content struct {
 	Advertise   []string    `json:"advertise,omitempty"`  // addresses at which others find this host, the likeliest first
 	Advertised  bool        `json:"advertised,omitempty"` // chosen by a user: Advertise does not change
 	Seen        string      `json:"seen,omitempty"`       // the IP address from which it joined, as seen by other hosts
+	Token       string      `json:"token,omitempty"`      // the id of the last join token that the cluster has answered
 	Boot        Boot        `json:"boot"`
 	Groups      []Group     `json:"groups"` // all, ascending
 	Known       Known       `json:"known"`
@@ -95,6 +96,15 @@ type Known struct {
 	Hosts   []KnownHost `json:"hosts,omitempty"`
 }
 
+// Merge returns the newer of two lists. If that is the one told to a joining host, it gains the removed hosts, which it lacks.
+func (k Known) Merge(told Known) Known {
+	if told.Applied <= k.Applied {
+		return k
+	}
+	removed := slices.DeleteFunc(slices.Clone(k.Hosts), func(h KnownHost) bool { return !h.Removed })
+	return Known{Applied: told.Applied, Hosts: slices.Concat(told.Hosts, removed)}
+}
+
 // KnownHost is another host, or this one.
 type KnownHost struct {
 	Disk      meta.HostID `json:"disk"`
@@ -105,7 +115,18 @@ type KnownHost struct {
 	Voter     bool        `json:"voter,omitempty"`
 	Boots     uint64      `json:"boots,omitempty"`
 	Addresses []string    `json:"addresses,omitempty"`
+
+	Fingerprint Fingerprint `json:"fingerprint,omitzero"`
 }
+
+// Fingerprint is a meta.Fingerprint in the form of hexadecimal digits.
+type Fingerprint meta.Fingerprint
+
+// MarshalText encodes the fingerprint, for JSON.
+func (f Fingerprint) MarshalText() ([]byte, error) { return hex.AppendEncode(nil, f[:]), nil }
+
+// UnmarshalText parses the text of MarshalText. Errors: ErrInvalid.
+func (f *Fingerprint) UnmarshalText(text []byte) error { return parseHex(f[:], text) }
 
 // ID is 16 bytes in the form of 32 hexadecimal digits.
 type ID [16]byte
@@ -114,12 +135,14 @@ type ID [16]byte
 func (i ID) MarshalText() ([]byte, error) { return []byte(hex.EncodeToString(i[:])), nil }
 
 // UnmarshalText parses the text of MarshalText. Errors: ErrInvalid.
-func (i *ID) UnmarshalText(text []byte) error {
+func (i *ID) UnmarshalText(text []byte) error { return parseHex(i[:], text) }
+
+func parseHex(into, text []byte) error {
 	b, err := hex.DecodeString(string(text))
-	if err != nil || len(b) != len(i) {
-		return fmt.Errorf("id %.64q: want %d hexadecimal digits: %w", text, 2*len(i), scstore.ErrInvalid)
+	if err != nil || len(b) != len(into) {
+		return fmt.Errorf("id %.64q: want %d hexadecimal digits: %w", text, 2*len(into), scstore.ErrInvalid)
 	}
-	*i = ID(b)
+	copy(into, b)
 	return nil
 }
 
@@ -337,7 +360,7 @@ func (p *Content) Replicas() (list []consensus.Group) {
 // Equal reports whether two records would be stored alike.
 func (h KnownHost) Equal(o KnownHost) bool {
 	return h.Disk == o.Disk && h.Name == o.Name && h.Site == o.Site && h.Joining == o.Joining && h.Removed == o.Removed &&
-		h.Voter == o.Voter && h.Boots == o.Boots && slices.Equal(h.Addresses, o.Addresses)
+		h.Voter == o.Voter && h.Boots == o.Boots && h.Fingerprint == o.Fingerprint && slices.Equal(h.Addresses, o.Addresses)
 }
 
 // CheckSite checks a site's name. Errors: ErrInvalid.

@@ -3,8 +3,9 @@
 // Invariants:
 //
 //   - A level is proposed only if every other host that was not removed has said that it knows it, or the namespace has it already.
-//   - Each host must say so at that moment. The only exception is meta.LevelHistory in TryRaise and CanRaise, for which an answer
-//     since the host's latest start is enough. A removal cannot wait for a host that is down, and would be final without that level.
+//   - Each host must say so at that moment, with two exceptions. For meta.LevelHistory in TryRaise and CanRaise, an answer since the
+//     host's latest start is enough: a removal cannot wait for a host that is down, and would be final without that level. For
+//     RaiseAuthority, a listing that the host has recorded itself is enough: a leaked key cannot wait either.
 //
 // Concurrency: a Raiser is safe for concurrent use, and starts no goroutines. Raiser.mu is a leaf.
 package levels
@@ -21,6 +22,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/base/retry"
+	"scstore/internal/cluster/listing"
 )
 
 // raiseAgain is how long TryRaise remembers that a host is down or runs an earlier release.
@@ -100,6 +102,17 @@ func (r *Raiser) CanRaise(ctx context.Context, level meta.Level) bool {
 		return false
 	}
 	return r.checkAll(ctx, level, r.askOrRecall) == nil
+}
+
+// RaiseAuthority gives the namespace meta.LevelAuthority. Errors: as Raise.
+func (r *Raiser) RaiseAuthority(ctx context.Context) error {
+	_, err := r.raise(ctx, meta.GroupNamespace, meta.LevelAuthority, r.askOrLookUp)
+	return err
+}
+
+// CheckAuthority returns the error that RaiseAuthority would get from another host. It changes nothing.
+func (r *Raiser) CheckAuthority(ctx context.Context) error {
+	return r.checkAll(ctx, meta.LevelAuthority, r.askOrLookUp)
 }
 
 // Poll asks the connected hosts that have started since they were last asked, so that their answers are known when they are down.
@@ -191,6 +204,15 @@ func (r *Raiser) askOrRecall(ctx context.Context, h meta.Host, level meta.Level)
 	ok, err := r.ask(ctx, h, level)
 	if last, known := r.recall(h); err != nil && known && level == meta.LevelHistory {
 		return last >= level, nil
+	}
+	return ok, err
+}
+
+// askOrLookUp is the knowsFunc that accepts the listing of a host that is down. Listings came with meta.LevelAuthority.
+func (r *Raiser) askOrLookUp(ctx context.Context, h meta.Host, level meta.Level) (bool, error) {
+	ok, err := r.ask(ctx, h, level)
+	if l, _ := listing.Of(h); err != nil && l.Own {
+		return level <= meta.LevelAuthority, nil
 	}
 	return ok, err
 }

@@ -72,7 +72,7 @@ func (r *Registrar) activate(ctx context.Context) error {
 	return nil
 }
 
-// updateHost updates this host's addresses and certificate in the replicated state.
+// updateHost updates this host's addresses and listing in the replicated state.
 func (r *Registrar) updateHost(ctx context.Context, active bool) error {
 	_, err := r.propose(ctx, meta.UpdateHost{Disk: r.o.Self, Active: active, Fingerprint: r.o.Fingerprint(), Addresses: r.o.Addresses})
 	return err

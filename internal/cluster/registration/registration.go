@@ -1,4 +1,4 @@
-// Package registration keeps the cluster's record of this host up to date: its start, its addresses, its certificate, and whether it
+// Package registration keeps the cluster's record of this host up to date: its start, its addresses, its listing, and whether it
 // is active. It ends this host if the cluster no longer accepts it.
 //
 // Invariants:
@@ -44,7 +44,7 @@ type Options struct {
 	Self        meta.HostID
 	Spot        bool                    // its provider may take this host
 	Addresses   []string                // at which others find this host
-	Fingerprint func() meta.Fingerprint // of this host's certificate, which is renewed from time to time
+	Fingerprint func() meta.Fingerprint // this host's listing, which changes with its key
 
 	Log    Log
 	File   File

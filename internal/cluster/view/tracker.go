@@ -9,6 +9,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/propagate/quicnet"
+	"scstore/propagate/quicnet/authority"
 )
 
 // State reads the state of a group that this host has applied.
@@ -20,6 +21,8 @@ type State interface {
 type Tracker struct {
 	removed func(meta.Host)
 	current atomic.Pointer[View]
+	told    atomic.Pointer[View] // the hosts as another member knows them, or nil; it counts while it is newer
+	doubt   atomic.Bool          // a key was refused
 
 	refreshing sync.Mutex // keeps a slow Refresh from publishing its view over a newer one
 
@@ -63,6 +66,7 @@ func (t *Tracker) Refresh(state State) error {
 	t.mu.Unlock()
 	for id, h := range next.Hosts {
 		if h.State == meta.HostRemoved && old.Hosts[id].State != meta.HostRemoved {
+			t.told.Store(nil) // That host may have told it.
 			t.removed(h)
 		}
 	}
@@ -74,9 +78,37 @@ func RemovedError(h meta.Host) error {
 	return fmt.Errorf("host %s was removed from the cluster: %w", h.Name, scstore.ErrFenced)
 }
 
-// Allowed returns an error for a host that may not connect to this one. An unknown host is allowed, because it may have just joined.
+// Tell gives the Tracker the hosts as another member knows them. They decide which peers are accepted until the view is as new.
+func (t *Tracker) Tell(k clusterfile.Known) {
+	if k.Applied > t.newest().Applied {
+		t.told.Store(FromFile(k))
+	}
+}
+
+// newest returns the view that decides which peers are accepted.
+func (t *Tracker) newest() *View {
+	own := t.Load()
+	if told := t.told.Load(); told != nil && told.Applied > own.Applied {
+		return told
+	}
+	return own
+}
+
+// Standing is that of quicnet.Options.
+func (t *Tracker) Standing(id authority.Identity, keys []authority.KeyID) quicnet.Standing {
+	standing := t.newest().standing(id, keys)
+	if standing == quicnet.KeyUnlisted {
+		t.doubt.Store(true)
+	}
+	return standing
+}
+
+// TakeDoubt reports whether Standing has refused a key since the last call.
+func (t *Tracker) TakeDoubt() bool { return t.doubt.Swap(false) }
+
+// Allowed returns an error for a host that may not connect to this one. Standing decides about unknown hosts.
 func (t *Tracker) Allowed(p quicnet.Peer) error {
-	h, ok := t.Load().Hosts[p.Disk.Disk()]
+	h, ok := t.newest().Hosts[p.Disk.Disk()]
 	switch {
 	case !ok:
 		return nil

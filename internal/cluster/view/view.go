@@ -6,6 +6,7 @@
 //   - The hosts of a Tracker's view never get older. After a restart they are those of cluster.json, until the namespace's state has
 //     caught up with that file.
 //   - A host that was removed, or that runs an earlier start of its disk, is refused.
+//   - Once all members have a listing, a peer is accepted only with the key in its listing, or with one that this key has signed.
 //
 // Concurrency: a Tracker is safe for concurrent use. Tracker.refreshing is held while the state is read and while removals are
 // reported. Tracker.mu is a leaf.
@@ -22,6 +23,7 @@ import (
 	"scstore/internal/base/order"
 	"scstore/internal/cluster/clusterfile"
 	"scstore/internal/cluster/groups"
+	"scstore/internal/cluster/listing"
 )
 
 // maxToldHosts bounds the hosts in the reply to a joining one. They are enough to find the cluster; its replicated state has the rest.
@@ -34,6 +36,8 @@ type View struct {
 	Sites   []meta.Site
 	First   meta.SiteID // see meta.State.FirstSite
 	Members map[meta.GroupID][]meta.Member
+
+	Authority meta.Authority
 }
 
 // FromFile returns the view saved in cluster.json.
@@ -47,14 +51,17 @@ func FromFile(k clusterfile.Known) *View {
 		case h.Joining:
 			state = meta.HostJoining
 		}
-		v.Hosts[h.Disk] = meta.Host{Disk: h.Disk, Name: h.Name, Site: h.Site, State: state, Boots: h.Boots, Addresses: h.Addresses}
+		v.Hosts[h.Disk] = meta.Host{
+			Disk: h.Disk, Name: h.Name, Site: h.Site, State: state, Boots: h.Boots, Addresses: h.Addresses,
+			Fingerprint: meta.Fingerprint(h.Fingerprint),
+		}
 	}
 	return v
 }
 
 // Read fills a new view from the namespace's state.
 func (v *View) Read(s *meta.State) {
-	v.Applied, v.Sites, v.First = s.Applied(), s.Sites(), s.FirstSite()
+	v.Applied, v.Sites, v.First, v.Authority = s.Applied(), s.Sites(), s.FirstSite(), s.Authority()
 	v.Hosts, v.Members = map[meta.HostID]meta.Host{}, map[meta.GroupID][]meta.Member{}
 	for _, h := range s.Hosts() {
 		v.Hosts[h.Disk] = h
@@ -80,7 +87,7 @@ func (v *View) Known() clusterfile.Known {
 func knownOf(h meta.Host) clusterfile.KnownHost {
 	return clusterfile.KnownHost{
 		Disk: h.Disk, Name: h.Name, Site: h.Site, Joining: h.State == meta.HostJoining, Removed: h.State == meta.HostRemoved,
-		Boots: h.Boots, Addresses: h.Addresses,
+		Boots: h.Boots, Addresses: h.Addresses, Fingerprint: clusterfile.Fingerprint(h.Fingerprint),
 	}
 }
 
@@ -157,11 +164,12 @@ func (v *View) HostName(id meta.HostID) string {
 	return string(id)
 }
 
-// KeyHolders returns the hosts other than self that should have the authority's key.
+// KeyHolders returns the hosts other than self that should have the authority's key, or that say they may.
 func (v *View) KeyHolders(self meta.HostID) []scstore.StoreID {
 	var list []scstore.StoreID
 	for _, h := range v.BySeniority() {
-		if store, err := h.Disk.Store(); err == nil && v.KeepsKey(h.Disk) && h.Disk != self {
+		l, _ := listing.Of(h)
+		if store, err := h.Disk.Store(); err == nil && (l.MayHoldAuthority || v.KeepsKey(h.Disk)) && h.Disk != self {
 			list = append(list, store)
 		}
 	}

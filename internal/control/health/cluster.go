@@ -11,6 +11,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
+	"scstore/internal/cluster/listing"
 	"scstore/internal/control/problem"
 )
 
@@ -57,11 +58,27 @@ func hostState(s meta.HostState) string {
 	return "unknown"
 }
 
+// EncryptionOf returns what a host has recorded about its data directory.
+func EncryptionOf(h meta.Host) api.Encryption {
+	l, _ := listing.Of(h)
+	switch {
+	case !l.Own:
+	case l.Encryption == listing.NotEncrypted:
+		return api.EncryptionNone
+	case l.Encryption == listing.Fscrypt:
+		return api.EncryptionFscrypt
+	case l.Encryption == listing.Device:
+		return api.EncryptionDevice
+	}
+	return api.EncryptionUnknown
+}
+
 func describeHost(h cluster.HostStatus, written int) api.Peer {
 	p := api.Peer{
 		Name: h.Name, ID: string(h.Disk), Site: string(h.Site), Disk: string(h.Disk), State: hostState(h.State), Addresses: h.Addresses,
 		Here: h.Here, Reachable: h.Reachable, RTTMs: api.Milliseconds(h.RTT), SkewMs: api.Milliseconds(h.Skew),
 		SentBytes: h.Sent, Received: h.Received, Volumes: written, Spot: h.Spot, Witness: h.Witness,
+		Encryption: EncryptionOf(h.Host),
 	}
 	if h.TCP {
 		p.Transport = "tcp"

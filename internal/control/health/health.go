@@ -48,8 +48,8 @@ type Doubt struct {
 
 // Options are the options of New.
 type Options struct {
-	About     api.Status // the fields that never change
-	Conns     func() int // connections of guests
+	About     func() api.Status // returns the fields that describe the process
+	Conns     func() int        // connections of guests
 	Entrances []Entrance
 	Store     Store
 	Cluster   Cluster
@@ -84,7 +84,7 @@ func New(o Options) *Health {
 
 // Status describes the host.
 func (h *Health) Status(ctx context.Context) (api.Status, error) {
-	st := h.o.About
+	st := h.o.About()
 	st.Drains = h.o.Drains(ctx)
 	var err error
 	if st.Volumes, st.Images, err = h.o.Volumes.Count(); err != nil {

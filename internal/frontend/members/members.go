@@ -1,5 +1,5 @@
 // Package members carries out the API's calls that change who belongs to the cluster: it creates join
-// tokens, and removes tokens, hosts and sites.
+// tokens, removes tokens, hosts and sites, and replaces the certificate authority.
 package members
 
 import (
@@ -16,7 +16,9 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
 	"scstore/internal/cluster"
+	"scstore/internal/cluster/trust"
 	"scstore/internal/compute/dependents"
+	"scstore/internal/control/health"
 	"scstore/propagate/quicnet/authority"
 )
 
@@ -27,6 +29,8 @@ type Membership interface {
 	RemoveToken(ctx context.Context, t meta.Token) error
 	RemoveSite(ctx context.Context, name meta.SiteID) error
 	RemoveHost(ctx context.Context, name string, dryRun bool) (cluster.Removal, error)
+	ReplaceAuthority(ctx context.Context, dryRun bool, waiting func([]trust.Laggard)) (trust.Replacement, error)
+	Read(ctx context.Context, g meta.GroupID, f func(*meta.State)) error
 	Status() cluster.Status
 	HostName(meta.DiskID) string
 }
@@ -36,6 +40,8 @@ type Members struct {
 	Log    Membership
 	Finder *dependents.Finder
 	Logger *slog.Logger
+
+	BackupSecrets func() []api.Secret
 }
 
 // NewToken creates a token with which one host can join a site.
@@ -122,14 +128,19 @@ func (m *Members) RemoveHost(ctx context.Context, name string, o api.RemoveOptio
 	}
 	out := api.HostRemoval{Host: r.Host, DryRun: o.DryRun, Records: r.Records, Dependents: dependents.Plain(list)}
 	out.Only = m.Finder.Data(append(list, m.Finder.Rescues(r.Disk)...))
+	out.Encryption, out.Warnings = health.EncryptionOf(r.Record), openings(r)
+	if out.Secrets, err = m.secretsOf(retry.Ensure(ctx), r); err != nil {
+		return api.HostRemoval{}, fmt.Errorf("remove host %q: %w", name, err)
+	}
 	if o.DryRun {
 		return out, nil
 	}
 	if err := out.Refusal(); err != nil && !o.Force {
 		return api.HostRemoval{}, err
 	}
-	if _, err := m.Log.RemoveHost(ctx, name, false); err != nil {
+	if r, err = m.Log.RemoveHost(ctx, name, false); err != nil {
 		return api.HostRemoval{}, err
 	}
+	out.Warnings = openings(r)
 	return out, nil
 }

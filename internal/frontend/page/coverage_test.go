@@ -43,6 +43,7 @@ var withoutAction = map[string]string{
 	"POST /v1/users/{name}/certificate":      "the private key has to be created on the NBD client",
 	"POST /v1/evacuate":                      "the page drains a host, or migrates the VMs that are selected",
 	"POST /v1/failback":                      "rare and never urgent; the page migrates the VMs that are selected",
+	"POST /v1/authority/replace":             "it would end the browser's trust in the page halfway",
 	"POST /v1/gc":                            "hosts reuse freed space by themselves, and it ends restore points without a dry run",
 	"POST /v1/scrub":                         "hosts scrub on a schedule, and the overview shows what they find",
 	"POST /v1/backup/remove":                 "policies expire backups; deleting the last resort by hand is left to the command",

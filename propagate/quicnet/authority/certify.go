@@ -1,9 +1,11 @@
 package authority
 
 import (
+	"bytes"
 	"crypto/ecdsa"
 	"crypto/rand"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"net"
 	"net/url"
@@ -83,6 +85,18 @@ func (a *Authority) Certify(request []byte, now time.Time) ([]byte, error) {
 	return der, nil
 }
 
+// CheckIssued returns an error unless the authority has signed a certificate. Errors: ErrInvalid; ErrBusy for another issuer.
+func (a *Authority) CheckIssued(der []byte) error {
+	cert, err := parseCertificate(der)
+	if err != nil {
+		return err
+	}
+	if cert.CheckSignatureFrom(a.cert) != nil {
+		return fmt.Errorf("the certificate is of another authority, as happens while that is replaced: %w", scstore.ErrBusy)
+	}
+	return nil
+}
+
 // accountCertificate has no key usage: QEMU before 10.2 refuses one without key encipherment,
 // which RFC 8813 forbids for these keys.
 func (a *Authority) accountCertificate(request []byte, now time.Time) (*x509.Certificate, error) {
@@ -102,7 +116,11 @@ func (a *Authority) accountCertificate(request []byte, now time.Time) (*x509.Cer
 // names. Whether the account exists is for others to say. Errors: ErrDenied.
 func (a *Authority) Account(cert *x509.Certificate, now time.Time) (string, error) {
 	if err := a.verify(cert, now, x509.ExtKeyUsageClientAuth); err != nil {
-		return "", fmt.Errorf("certificate of %q: %v: %w", cert.Subject.CommonName, err, scstore.ErrDenied)
+		if errors.As(err, new(x509.UnknownAuthorityError)) && bytes.Equal(cert.RawIssuer, a.cert.RawSubject) {
+			err = errors.New("it is of an authority that the cluster has replaced")
+		}
+		err = fmt.Errorf("certificate of %q: %v: %w", cert.Subject.CommonName, err, scstore.ErrDenied)
+		return "", scstore.Hint(err, "get a new certificate with scstore nbd certificate")
 	}
 	if !cert.IsCA && len(cert.URIs) == 1 && cert.URIs[0].Scheme == identityScheme && cert.URIs[0].Host == a.cluster.String() {
 		if account, ok := strings.CutPrefix(cert.URIs[0].Path, accountPath); ok && account != "" {

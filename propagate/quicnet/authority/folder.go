@@ -9,21 +9,25 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"slices"
 	"time"
 
 	"scstore"
 	"scstore/fs/block/disk"
+	"scstore/internal/base/failpoint"
 	"scstore/internal/base/shell"
 )
 
 // The files of a host's folder, in PEM form with a checksum (disk.Seal). The host's
-// certificate and key share one file, so that one rename changes both. It is written last.
+// certificate and key share one file, so that one rename changes both.
 const (
 	authorityFile    = "authority.pem"
 	authorityKeyFile = "authority.key" // secret; only on hosts that may admit others
 	hostFile         = "host.pem"      // secret
 	joinKeyFile      = "join.key"      // secret; of a join in progress
 	resetFile        = "reset.key"     // secret
+	lineageFile      = "lineage.pem"   // the successions of the host's keys
+	nextFile         = "next.pem"      // secret; an authority that is about to replace the present one, maybe with its key
 )
 
 // HostFile is the file that exists only on a host that is in a cluster.
@@ -91,6 +95,113 @@ func (f folder) saveHost(key *ecdsa.PrivateKey, cert []byte) error {
 		return fmt.Errorf("encode %s: %w", hostFile, err)
 	}
 	return f.save(hostFile, &pem.Block{Type: pemKey, Bytes: der}, &pem.Block{Type: pemCertificate, Bytes: cert})
+}
+
+// saveHostUnder stores a host's certificate with the authority that has issued it, which may be another one than the folder has.
+// That takes several files. So the authority is first stored beside the present one, and the host's certificate decides which of
+// them counts: after a crash, Load either ignores the first step or does the last one.
+func (f folder) saveHostUnder(a *Authority, key *ecdsa.PrivateKey, cert []byte) error {
+	if err := f.saveNext(a); err != nil {
+		return err
+	}
+	failpoint.Hit("authority:staged")
+	if err := f.saveHost(key, cert); err != nil {
+		return err
+	}
+	failpoint.Hit("authority:certified")
+	return f.finishChange(a)
+}
+
+// finishChange is the last step of saveHostUnder. It can be repeated.
+func (f folder) finishChange(a *Authority) (err error) {
+	if a.HoldsKey() {
+		err = f.saveAuthorityKey(a)
+	} else {
+		err = f.remove(authorityKeyFile)
+	}
+	if err != nil {
+		return err
+	}
+	if err := f.saveAuthority(a); err != nil {
+		return err
+	}
+	return f.remove(nextFile)
+}
+
+func (f folder) saveNext(a *Authority) error {
+	blocks := []*pem.Block{{Type: pemCertificate, Bytes: a.Certificate()}}
+	if a.HoldsKey() {
+		der, err := a.Key()
+		if err != nil {
+			return fmt.Errorf("encode %s: %w", nextFile, err)
+		}
+		blocks = append(blocks, &pem.Block{Type: pemKey, Bytes: der})
+	}
+	return f.save(nextFile, blocks...)
+}
+
+func (f folder) loadNext() (*Authority, error) {
+	blocks, err := f.loadBlocks(nextFile, true)
+	if err != nil {
+		return nil, err
+	}
+	if len(blocks) == 0 || len(blocks) > 2 {
+		return nil, f.malformed(nextFile)
+	}
+	a, err := Parse(blocks[0].Bytes)
+	if err != nil {
+		return nil, f.damaged(nextFile, err)
+	}
+	if len(blocks) == 1 {
+		return a, nil
+	}
+	key, err := f.parseKey(nextFile, blocks[1].Bytes)
+	if err != nil {
+		return nil, err
+	}
+	return a.WithKey(key)
+}
+
+// loadIssuer returns the authority that counts for a host's certificate, and whether that is the next one.
+func (f folder) loadIssuer(cert []byte) (a *Authority, isNext bool, err error) {
+	next, err := f.loadNext()
+	if err != nil && !errors.Is(err, scstore.ErrNotFound) {
+		return nil, false, err
+	}
+	if next != nil {
+		if _, err := next.Identify(cert); err == nil {
+			return next, true, nil
+		}
+	}
+	a, err = f.loadAuthority()
+	return a, false, err
+}
+
+func (f folder) saveLineage(lineage []*x509.Certificate) error {
+	var blocks []*pem.Block
+	for _, cert := range lineage {
+		blocks = append(blocks, &pem.Block{Type: pemCertificate, Bytes: cert.Raw})
+	}
+	return f.save(lineageFile, blocks...)
+}
+
+// loadLineage returns nothing for a host that still has its first key.
+func (f folder) loadLineage() (lineage []*x509.Certificate, err error) {
+	blocks, err := f.loadBlocks(lineageFile, false)
+	if errors.Is(err, scstore.ErrNotFound) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, b := range blocks {
+		cert, err := parseCertificate(b.Bytes)
+		if err != nil {
+			return nil, f.damaged(lineageFile, err)
+		}
+		lineage = append(lineage, cert)
+	}
+	return lineage, nil
 }
 
 // loadAuthority reads the certificate, and the key if there is one.
@@ -190,7 +301,7 @@ func (f folder) sync() error {
 func (f folder) damaged(name string, err error) error {
 	err = fmt.Errorf("load %s: %w", f.path(name), err)
 	switch name {
-	case resetFile, joinKeyFile:
+	case resetFile, joinKeyFile, lineageFile, nextFile:
 		return scstore.Hint(err, "move this file away: a new one is created")
 	case authorityKeyFile:
 		return scstore.Hint(err, "restore this file from a backup, or from another host of the cluster that has it; nothing was changed")
@@ -199,9 +310,27 @@ func (f folder) damaged(name string, err error) error {
 		f.dir, shell.Host().Join())
 }
 
-// load reads a file of PEM blocks with these types, in order. It refuses a secret that
-// others can read.
-func (f folder) load(name string, secret bool, types ...string) ([][]byte, error) {
+func (f folder) malformed(name string) error {
+	return f.damaged(name, fmt.Errorf("malformed: %w", scstore.ErrCorrupt))
+}
+
+// load reads a file of PEM blocks with these types, in order.
+func (f folder) load(name string, secret bool, types ...string) (contents [][]byte, err error) {
+	blocks, err := f.loadBlocks(name, secret)
+	if err != nil {
+		return nil, err
+	}
+	if !slices.EqualFunc(blocks, types, func(b *pem.Block, want string) bool { return b.Type == want }) {
+		return nil, f.malformed(name)
+	}
+	for _, b := range blocks {
+		contents = append(contents, b.Bytes)
+	}
+	return contents, nil
+}
+
+// loadBlocks reads a file of PEM blocks. It refuses a secret that others can read.
+func (f folder) loadBlocks(name string, secret bool) (blocks []*pem.Block, err error) {
 	file, err := os.Open(f.path(name))
 	if err != nil {
 		return nil, fmt.Errorf("load keys: %w", notFound(err))
@@ -219,24 +348,19 @@ func (f folder) load(name string, secret bool, types ...string) ([][]byte, error
 	if err != nil {
 		return nil, fmt.Errorf("load %s: %w", f.path(name), err)
 	}
-	malformed := f.damaged(name, fmt.Errorf("malformed: %w", scstore.ErrCorrupt))
 	if len(sealed) > maxFileBytes {
-		return nil, malformed
+		return nil, f.malformed(name)
 	}
 	text, err := disk.Unseal(sealed)
 	if err != nil {
 		return nil, f.damaged(name, err)
 	}
-	var blocks [][]byte
-	for _, want := range types {
+	for len(text) > 0 {
 		var b *pem.Block
-		if b, text = pem.Decode(text); b == nil || b.Type != want {
-			return nil, malformed
+		if b, text = pem.Decode(text); b == nil {
+			return nil, f.malformed(name)
 		}
-		blocks = append(blocks, b.Bytes)
-	}
-	if len(text) != 0 {
-		return nil, malformed
+		blocks = append(blocks, b)
 	}
 	return blocks, nil
 }

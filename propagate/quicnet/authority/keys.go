@@ -25,6 +25,8 @@ type Keys struct {
 
 	mu        sync.RWMutex // guards everything below; held during file I/O, which happens at most every few days
 	authority *Authority
+	key       *ecdsa.PrivateKey
+	lineage   []*x509.Certificate // the successions that lead to key, the newest first
 	host      *tls.Certificate
 }
 
@@ -57,9 +59,6 @@ func Create(dir string, id Identity, now time.Time) (*Keys, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := f.saveAuthorityKey(a); err != nil {
-		return nil, err
-	}
 	return install(f, a, key, der)
 }
 
@@ -88,6 +87,17 @@ func NewAdmission(dir string, now time.Time) (*Admission, error) {
 
 // NewReadmission is NewAdmission for a member of an earlier incarnation, whose certificate may be valid.
 func NewReadmission(dir string) (*Admission, error) { return folder{dir: dir}.admission() }
+
+// Readmission is NewAdmission for a member that joins again. It keeps its key, so the cluster accepts it whether or not the
+// answer arrives.
+func (k *Keys) Readmission() (*Admission, error) {
+	key := k.privateKey()
+	request, err := newRequest(key)
+	if err != nil {
+		return nil, err
+	}
+	return &Admission{folder: k.folder, key: key, request: request}, nil
+}
 
 func (f folder) admission() (*Admission, error) {
 	key, err := f.loadKey(joinKeyFile)
@@ -134,16 +144,15 @@ func (a *Admission) Install(from *Authority, id Identity, der []byte) (*Keys, er
 	return k, a.folder.remove(joinKeyFile)
 }
 
-// install writes the authority's certificate, the reset key and, last, the host's
-// certificate, so that a folder with the latter is complete.
+// install writes the reset key, the authority and the host's certificate. A folder with the last of these is complete.
 func install(f folder, a *Authority, key *ecdsa.PrivateKey, der []byte) (*Keys, error) {
-	if err := f.saveAuthority(a); err != nil {
-		return nil, err
-	}
 	if _, err := f.drawReset(); err != nil {
 		return nil, err
 	}
-	if err := f.saveHost(key, der); err != nil {
+	if old, err := f.loadAuthority(); err == nil && old.Fingerprint() == a.Fingerprint() {
+		a = old // A host that joins again keeps the authority's key.
+	}
+	if err := f.saveHostUnder(a, key, der); err != nil {
 		return nil, err
 	}
 	return Load(f.dir)
@@ -160,7 +169,10 @@ func (f folder) drawReset() (key [32]byte, err error) {
 // certificate or the host's key is missing; ErrCorrupt if a file is damaged; ErrInvalid if
 // the files do not belong together or others can read a secret.
 func Load(dir string) (*Keys, error) {
-	k, err := load(dir)
+	k, unfinished, err := load(dir)
+	if err == nil && unfinished {
+		err = k.folder.finishChange(k.authority)
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -177,7 +189,7 @@ func Load(dir string) (*Keys, error) {
 // Check reads the keys like Load, without changing anything, and returns the host's
 // identity. Errors: as Load.
 func Check(dir string) (Identity, error) {
-	k, err := load(dir)
+	k, _, err := load(dir)
 	if err != nil {
 		return Identity{}, err
 	}
@@ -187,31 +199,35 @@ func Check(dir string) (Identity, error) {
 	return k.id, nil
 }
 
-// load reads everything except the reset key.
-func load(dir string) (*Keys, error) {
-	f := folder{dir: dir}
-	a, err := f.loadAuthority()
+// load reads everything except the reset key. unfinished reports that a crash has interrupted saveHostUnder after its decisive step.
+func load(dir string) (k *Keys, unfinished bool, err error) {
+	k = &Keys{folder: folder{dir: dir}}
+	f := k.folder
+	var der []byte
+	if k.key, der, err = f.loadHost(); err != nil {
+		return nil, false, err
+	}
+	if k.authority, unfinished, err = f.loadIssuer(der); err != nil {
+		return nil, false, err
+	}
+	if k.id, err = k.authority.Identify(der); err != nil { // other hosts judge whether it has expired
+		return nil, false, fmt.Errorf("load %s: %w", f.path(hostFile), err)
+	}
+	leaf, err := leafFor(k.key, der)
 	if err != nil {
-		return nil, err
+		return nil, false, fmt.Errorf("load %s: %w", f.path(hostFile), err)
 	}
-	key, der, err := f.loadHost()
+	stored, err := f.loadLineage()
 	if err != nil {
-		return nil, err
+		return nil, false, err
 	}
-	id, err := a.Identify(der) // other hosts judge whether it has expired
-	if err != nil {
-		return nil, fmt.Errorf("load %s: %w", f.path(hostFile), err)
-	}
-	k := &Keys{folder: f, id: id, authority: a}
-	if k.host, err = pair(a, key, der); err != nil {
-		return nil, fmt.Errorf("load %s: %w", f.path(hostFile), err)
-	}
-	return k, nil
+	k.lineage = successions(KeyOf(leaf), stored)
+	k.host = chain(k.authority, k.key, leaf, k.lineage)
+	return k, unfinished, nil
 }
 
-// pair returns the certificate and its key for TLS. The chain includes the authority's
-// certificate, which a joining host compares with its token.
-func pair(a *Authority, key *ecdsa.PrivateKey, der []byte) (*tls.Certificate, error) {
+// leafFor parses a host's certificate. Errors: ErrInvalid, also if it is for another key.
+func leafFor(key *ecdsa.PrivateKey, der []byte) (*x509.Certificate, error) {
 	leaf, err := parseCertificate(der)
 	if err != nil {
 		return nil, err
@@ -219,7 +235,23 @@ func pair(a *Authority, key *ecdsa.PrivateKey, der []byte) (*tls.Certificate, er
 	if public, ok := leaf.PublicKey.(*ecdsa.PublicKey); !ok || !public.Equal(key.Public()) {
 		return nil, fmt.Errorf("certificate is for another key: %w", scstore.ErrInvalid)
 	}
-	return &tls.Certificate{Certificate: [][]byte{der, a.Certificate()}, PrivateKey: key, Leaf: leaf}, nil
+	return leaf, nil
+}
+
+// chain returns what a host shows in TLS: its certificate, the authority's, which a joining host compares with its token, and the
+// successions of its keys.
+func chain(a *Authority, key *ecdsa.PrivateKey, leaf *x509.Certificate, lineage []*x509.Certificate) *tls.Certificate {
+	certs := [][]byte{leaf.Raw, a.Certificate()}
+	for _, succession := range lineage {
+		certs = append(certs, succession.Raw)
+	}
+	return &tls.Certificate{Certificate: certs, PrivateKey: key, Leaf: leaf}
+}
+
+func (k *Keys) privateKey() *ecdsa.PrivateKey {
+	k.mu.RLock()
+	defer k.mu.RUnlock()
+	return k.key
 }
 
 // Identity returns this host's identity.
@@ -274,55 +306,6 @@ func (k *Keys) HoldKey(pkcs8 []byte) error {
 		return err
 	}
 	k.authority = a
-	return nil
-}
-
-// Renewal is a fresh key that awaits its certificate.
-type Renewal struct {
-	keys    *Keys
-	key     *ecdsa.PrivateKey
-	request []byte
-}
-
-// Renew starts a renewal. Pass the certificate issued for Request to Complete.
-func (k *Keys) Renew() (*Renewal, error) {
-	key, err := ecdsa.GenerateKey(elliptic.P256(), rand.Reader)
-	if err != nil {
-		return nil, fmt.Errorf("make a host key: %w", err)
-	}
-	request, err := newRequest(key)
-	if err != nil {
-		return nil, err
-	}
-	return &Renewal{keys: k, key: key, request: request}, nil
-}
-
-// Request returns the certificate request in DER form.
-func (r *Renewal) Request() []byte { return r.request }
-
-// Complete puts the new certificate in force. Open connections keep the old one.
-//
-// Durability: it is on stable storage when Complete returns.
-// Errors: ErrInvalid if it is not this host's, or not valid now; the old one then stays in
-// force.
-func (r *Renewal) Complete(der []byte, now time.Time) error {
-	r.keys.mu.Lock()
-	defer r.keys.mu.Unlock()
-	id, err := r.keys.authority.Verify(der, now)
-	if err != nil {
-		return err
-	}
-	if id != r.keys.id {
-		return fmt.Errorf("renewed certificate is for %q, want %q: %w", id, r.keys.id, scstore.ErrInvalid)
-	}
-	next, err := pair(r.keys.authority, r.key, der)
-	if err != nil {
-		return err
-	}
-	if err := r.keys.folder.saveHost(r.key, der); err != nil {
-		return err
-	}
-	r.keys.host = next
 	return nil
 }
 

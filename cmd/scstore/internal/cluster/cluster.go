@@ -18,7 +18,7 @@ import (
 
 // NewCluster returns the command "scstore cluster" with its subcommands.
 func NewCluster(e *cli.Env) *cobra.Command {
-	return cli.Group("cluster", "recover a cluster that has permanently lost its quorum", newClusterRecover(e))
+	return cli.Group("cluster", "recover a lost quorum, or replace the certificate authority", newClusterRecover(e), newReplaceAuthority(e))
 }
 
 func newClusterRecover(e *cli.Env) *cobra.Command {

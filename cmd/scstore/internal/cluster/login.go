@@ -31,7 +31,7 @@ SCSTORE_API selects another host. Scripts can pass the password on standard inpu
 The fingerprint identifies the cluster's certificate authority; run scstore status on the
 host to see it. If you omit it, the first login trusts the certificate authority that the
 host presents, and prints its fingerprint. No other certificate authority is accepted after
-that.
+that, until you log in with another fingerprint.
 
 A host that has lost quorum grants a read-only login, valid for an hour and only on that
 host.`,

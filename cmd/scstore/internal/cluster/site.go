@@ -134,7 +134,7 @@ func versionOf(h api.Peer, all []api.Peer) string {
 }
 
 func printHosts(w io.Writer, hosts []api.Peer) {
-	fmt.Fprintln(w, "NAME\tSITE\tSTATE\tADDRESS\tREACHABLE\tRTT\tSENT\tRECEIVED\tVOLUMES")
+	fmt.Fprintln(w, "NAME\tSITE\tSTATE\tADDRESS\tREACHABLE\tRTT\tSENT\tRECEIVED\tVOLUMES\tENCRYPTION")
 	for _, h := range hosts {
 		reachable, rtt, sent, received := "no", "-", show.Size(int64(h.SentBytes)), show.Size(int64(h.Received))
 		if h.Reachable {
@@ -149,8 +149,9 @@ func printHosts(w io.Writer, hosts []api.Peer) {
 		if h.Here {
 			reachable, rtt, sent, received = "here", "-", "-", "-"
 		}
-		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\n",
-			h.Name, h.Site, h.State, show.OrDash(strings.Join(h.Addresses, ", ")), reachable, rtt, sent, received, h.Volumes)
+		fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%s\t%s\t%s\t%s\t%d\t%s\n",
+			h.Name, h.Site, h.State, show.OrDash(strings.Join(h.Addresses, ", ")), reachable, rtt, sent, received, h.Volumes,
+			cmp.Or(h.Encryption, api.EncryptionUnknown))
 	}
 }
 
@@ -245,13 +246,15 @@ func newHostRemove(e *cli.Env) *cobra.Command {
 		Use:   "remove NAME",
 		Short: "remove a host from the cluster permanently",
 		Long: `Permanently remove a host from the cluster. The host no longer counts towards the quorum,
-its certificate is refused, and its copies are forgotten. The machine can only rejoin as a
+its key is refused, and its copies are forgotten. The machine can only rejoin as a
 new host, with an empty folder and a new token. You do not need to remove a host that was
 merely stopped: it catches up when it starts.
 
 The command is refused if only this host has the newest data of a volume, or if a port uses
 one of its public addresses. Drain the host or promote its volumes first. --force removes
-the host anyway, and loses those data and addresses.`,
+the host anyway, and loses those data and addresses.
+
+The command lists the secrets that remain on the host's disk, and how to replace each one.`,
 		Args: cli.ExactArgs("NAME"),
 		RunE: e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			r, err := c.RemoveHost(cmd.Context(), args[0], o)
@@ -272,6 +275,7 @@ the host anyway, and loses those data and addresses.`,
 					e.Message("it has %v", d)
 				}
 			}
+			tellSecrets(e, r)
 			if r.DryRun && !o.Force && r.Refusal() != nil {
 				show.Warnings(e, []string{"because of that, the removal would be refused without --force"})
 			}

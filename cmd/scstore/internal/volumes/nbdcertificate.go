@@ -1,7 +1,6 @@
 package volumes
 
 import (
-	"bytes"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -46,7 +45,7 @@ certificate.`,
 	})
 }
 
-// writeCertificate writes the folder. It refuses one with the certificate of another authority.
+// writeCertificate writes the folder. It refuses one with the certificate of another cluster.
 // Errors: ErrExists, ErrInvalid.
 func writeCertificate(dir string, cert api.Certificate, key []byte) error {
 	err := os.MkdirAll(dir, 0o700)
@@ -54,7 +53,7 @@ func writeCertificate(dir string, cert api.Certificate, key []byte) error {
 	if err == nil && !errors.Is(readErr, fs.ErrNotExist) {
 		err = readErr
 	}
-	if err == nil && readErr == nil && !bytes.Equal(old, []byte(cert.Authority)) {
+	if err == nil && readErr == nil && !api.SameCluster(old, []byte(cert.Authority)) {
 		return scstore.Hint(fmt.Errorf("folder %q has a certificate from another certificate authority: %w", dir, scstore.ErrExists),
 			"choose another folder")
 	}

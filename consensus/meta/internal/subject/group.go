@@ -67,6 +67,7 @@ const (
 	LevelFirstBytes Level = 17 // the first bytes of a file can become a branch, and the base of a file can go to the trash
 	LevelStreams    Level = 17 // flushes in mode sync need no entry, and a successor adopts what a member of the in-sync set has
 	LevelHosts      Level = 17 // a placement can ask for several copies at a site, and a promote records where the volume was
+	LevelAuthority  Level = 17 // the certificate authority can be replaced
 
 	MaxLevel = LevelFirstBytes // what this release knows
 )

@@ -27,9 +27,9 @@ type Options struct {
 	Service   api.Service // behind its guard
 	Jobs      Jobs
 	Log       cluster.Log
-	Host      string // this host's name
-	Dir       string // in which uploads wait
-	Authority []byte // the cluster's certificate, DER
+	Host      string        // this host's name
+	Dir       string        // in which uploads wait
+	Authority func() []byte // returns the cluster's certificate, DER
 	Logger    *slog.Logger
 	Tell      func(context.Context, api.Event) // may be nil
 }

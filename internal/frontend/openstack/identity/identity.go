@@ -19,7 +19,7 @@ func Routes(r cloud.Router) {
 		return cloud.Object{"versions": cloud.Object{"values": []cloud.Version{c.DescribeVersion(cloud.Keystone)}}}, nil
 	})
 	r.Add(cloud.Public, "GET /ca.pem", 0, func(c *cloud.Call) (any, error) {
-		return nil, pem.Encode(c.Writer, &pem.Block{Type: "CERTIFICATE", Bytes: c.Authority})
+		return nil, pem.Encode(c.Writer, &pem.Block{Type: "CERTIFICATE", Bytes: c.Authority()})
 	})
 	r = r.Below("/v3")
 	get := func(path string, h cloud.Handler) { r.Add(cloud.Unscoped, "GET "+path, http.StatusOK, h) }
