@@ -80,6 +80,63 @@ func TestRelease_LocalCopiesWaitForTheLastHost(t *testing.T) {
 	}
 }
 
+// A host of each release joins beside the other one. The authority can be replaced once the last host is upgraded, and a recovery then
+// continues with the new one.
+//
+//test:slow
+func TestRelease_TheAuthorityIsReplacedAfterTheLastUpgrade(t *testing.T) {
+	t.Parallel()
+	m := newMachine(t, "trust")
+	old, current := m.install(t, releasedProgram(t, "46449f0"), "old"), m.install(t, program, "new")
+	c := found(t, m, old, "a1", "b1", "c1")
+	const address = "https://127.0.0.1:17443"
+	restart := func(host, program string, flags ...string) {
+		if s := c.hosts[host]; s != nil {
+			check(t, s.Stop())
+		}
+		c.program = program
+		check(t, c.start(t, host, flags...))
+		run(t, c.hosts[host], "status", "--wait")
+	}
+	join := func(host, through, program string, port int) {
+		token := strings.TrimSpace(run(t, c.hosts[through], "host", "token", "--site", site(host)))
+		restart(host, program, "--name", host, "--listen", fmt.Sprint("127.0.0.1:", port), "--join", token)
+	}
+	certificate := filepath.Join(m.dir, "certificate")
+	run(t, c.hosts["a1"], "user", "add", "bob", "--role", "reader", "--cluster", "--no-password")
+	run(t, c.hosts["a1"], "nbd", "certificate", "bob", certificate)
+	restart("a1", current, "--api", address)
+	join("a2", "a1", old, 17411)
+	join("b2", "b1", current, 17412)
+
+	_, err := c.hosts["a1"].Run(t.Context(), "cluster", "replace-authority")
+	if err == nil || !strings.Contains(err.Error(), "earlier release") {
+		t.Errorf("a replacement beside earlier releases: %v", err)
+	}
+	if warnings := ask[api.HostRemoval](t, c.hosts["a1"], "host", "remove", "c1", "--dry-run").Warnings; len(warnings) != 1 ||
+		!strings.HasSuffix(warnings[0], ": b1, a2") {
+		t.Errorf("the removal of a voter does not name the hosts of the earlier release: %q", warnings)
+	}
+	for _, host := range []string{"a2", "b1", "c1"} {
+		restart(host, current)
+	}
+	tool(t, current, "--host", address+"#"+certificate, "volume", "ls")
+	run(t, c.hosts["b2"], "cluster", "replace-authority")
+	if _, err := toolError(t, current, "--host", address+"#"+certificate, "volume", "ls"); err == nil {
+		t.Error("a certificate of the former authority is accepted")
+	}
+
+	for host, s := range c.hosts {
+		check(t, s.Stop())
+		delete(c.hosts, host)
+	}
+	tool(t, current, "cluster", "recover", "--dir", c.folder("b1"), "--majority-is-lost")
+	restart("b1", current)
+	join("a2", "b1", current, 17411)
+	run(t, c.hosts["a2"], "volume", "create", "after", "--size", "1M")
+	run(t, c.hosts["a2"], "cluster", "replace-authority")
+}
+
 func (c *testCluster) upgrade(t *testing.T, release string) {
 	image := filepath.Join(c.m.dir, "image")
 	check(t, os.WriteFile(image, bootSector(), 0o600))

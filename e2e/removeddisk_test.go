@@ -12,7 +12,6 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -225,8 +224,8 @@ func TestRemovedDisk_TheUserIsToldWhatItKnew(t *testing.T) {
 		secrets = append(secrets, strings.TrimSpace(string(secret.Kind)+" "+secret.Name))
 	}
 	differs(t, "the secrets", secrets, []string{"authority", "backup_key nas"})
-	if removal.Encryption != api.EncryptionNone || !slices.ContainsFunc(removal.Warnings, func(w string) bool { return strings.Contains(w, "d1") }) {
-		t.Errorf("the removal does not say that the disk is plain, and that d1 has missed it: %+v", removal)
+	if removal.Encryption == api.EncryptionUnknown || !strings.Contains(strings.Join(removal.Warnings, "\n"), "d1") {
+		t.Errorf("the removal does not say how the disk is encrypted, or that d1 has missed it: %+v", removal)
 	}
 
 	at(t, s, "a", "backup", "target", "add", "nas2", filepath.Join(dir, "nas2"), "--key-file", filepath.Join(dir, "new.key"))

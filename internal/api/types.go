@@ -172,6 +172,8 @@ type Status struct {
 	Drains []Drain   `json:"drains,omitempty"` // of all hosts
 
 	Rebuilds *Rebuilds `json:"rebuilds,omitempty"` // of this host
+	// ScratchDir is where clients on this machine put temporary files with the content of disks. Only an encrypted host has one.
+	ScratchDir string `json:"scratch_dir,omitempty"`
 }
 
 // Rebuilds describes the first copies that a host fetches of volumes which are in use, as after the loss of another host.
@@ -284,6 +286,8 @@ type Report struct {
 	Online        bool      `json:"online"` // the store was in use
 	VerifiedBytes int64     `json:"verified_bytes"`
 	Findings      []Finding `json:"findings"`
+	// Encryption has that of each host by name. Only a running host's doctor reports it.
+	Encryption map[string]Encryption `json:"encryption,omitempty"`
 
 	// Of a scrub.
 	EndedAt        *time.Time `json:"ended_at,omitempty"`

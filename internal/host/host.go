@@ -73,6 +73,7 @@ type Host struct {
 	registry *prometheus.Registry
 
 	folder    *folder.Folder
+	scratch   string // see ScratchDir
 	blocks    *block.Store
 	cluster   *cluster.Cluster // nil if the store is only checked
 	names     *catalog.Catalog
@@ -164,6 +165,9 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 		return nil, disk.Explain(err)
 	}
 	if err := cluster.MakeRoom(h.o.Dir, block.OpenBytes); err != nil { // even a socket needs an inode
+		return nil, errors.Join(disk.Explain(err), h.Close())
+	}
+	if err := h.openScratch(); err != nil {
 		return nil, errors.Join(disk.Explain(err), h.Close())
 	}
 	// The sockets come before the stores, so that their errors are reported immediately.

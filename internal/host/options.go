@@ -19,6 +19,8 @@ import (
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
 	"scstore/internal/compute/scheduler"
+	"scstore/internal/storage/encryption"
+	"scstore/internal/storage/mount"
 	"scstore/vmm"
 )
 
@@ -41,6 +43,9 @@ const (
 
 // Options configures a host. The zero value of each field except Dir is its default.
 type Options struct {
+	// DataKey is where Unlock gets the key of an encrypted Dir.
+	DataKey encryption.Source
+
 	Dir            string        // the store's folder; created if it does not exist
 	API            string        // address of the API; default unix:DIR/api.sock
 	NBD            string        // address of the NBD server; default unix:DIR/nbd.sock
@@ -117,7 +122,7 @@ func (o Options) prepare() (Options, scheduler.Prepared, error) {
 func (o *Options) membership(store scstore.StoreID) cluster.Options {
 	return cluster.Options{
 		Dir: o.Dir, Disk: store, Site: meta.SiteID(o.Site), Host: o.Name, Listen: o.Listen, OpenPort: o.Setup, Advertise: o.Advertise,
-		Join: o.Join, Spot: o.Spot, Witness: o.Witness, Fatal: o.Fatal, Logger: o.Logger,
+		Join: o.Join, Spot: o.Spot, Witness: o.Witness, Encryption: encryption.Of(o.Dir), Fatal: o.Fatal, Logger: o.Logger,
 	}
 }
 
@@ -142,6 +147,12 @@ func (o Options) withDefaults() (Options, error) {
 	if o.NBD == "" {
 		o.NBD = o.defaultAddr(socketNBD)
 	}
+	if o.Mount != "" { // This comes before the first look at the folder, which could lie in a mount that waits for this host.
+		if err := mount.CheckStart(o.Dir, o.Mount, o.needs()); err != nil {
+			return o, err
+		}
+	}
+	o.Dir = encryption.Resolve(o.Dir) // The sockets stay where clients expect them.
 	if o.Settings == nil {
 		o.Settings = func() []api.Finding { return nil }
 	}

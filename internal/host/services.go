@@ -121,15 +121,20 @@ func (h *Host) openHealth() *condition {
 	return health.New(health.Options{
 		About: h.about,
 		Conns: h.Conns, Entrances: h.entrances, Store: h.folder.Examined(h.blocks), Cluster: h.cluster, Volumes: h.Census,
-		Problems: h.problems, HostProblems: h.hostProblems, Examine: h.guestFindings, Losses: &h.lost,
+		Problems: h.problems, HostProblems: h.hostProblems, Examine: h.findings, Losses: &h.lost,
 		Drains: h.drains, Traffic: h.traffic, NameOf: nameOf, Logger: h.log,
 	})
+}
+
+// findings is health.Options.Examine.
+func (h *Host) findings(ctx context.Context) []api.Finding {
+	return append(h.guestFindings(ctx), h.swapFindings()...)
 }
 
 // about is that of health.Options.
 func (h *Host) about() api.Status {
 	return api.Status{
-		Version: h.o.Version, PID: os.Getpid(), StartedAt: h.started.UTC(), Dir: h.o.Dir,
+		Version: h.o.Version, PID: os.Getpid(), StartedAt: h.started.UTC(), Dir: h.o.Dir, ScratchDir: h.scratch,
 		API: h.o.apiAddr.String(), NBD: h.o.nbdAddr.String(), APITLS: h.pinnedAPI().String(), NBDTLS: h.o.nbdTLS.String(),
 	}
 }

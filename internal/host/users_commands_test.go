@@ -165,7 +165,8 @@ var harmlessCommands = map[string]string{
 	"it changes only backups":                 "SetBackupPolicy RemoveBackups AddBackupTarget RemoveBackupTarget SetBackupTarget TestBackupTarget",
 	"it changes only networks": "RemoveAddress AddAddress AttachAddress Expose Unexpose CreateNetwork RemoveNetwork SetDNS SetGateway " +
 		"DetachPort AttachPort SetRouting SetRule AddDemand",
-	"it changes only accounts": "Login CreateProject SetProject NewToken RemoveToken NewUserToken AddUser Certify SetPassword Ticket",
+	"it changes only accounts": "Login CreateProject SetProject NewToken RemoveToken NewUserToken AddUser Certify SetPassword Ticket " +
+		"ReplaceAuthority",
 }
 
 // unclassified returns the endpoints that change something, and are neither the first word of a name nor in a list of reasons.

@@ -114,7 +114,12 @@ func (h *Health) Doctor(ctx context.Context, progress func(done, total int64)) (
 	if err != nil {
 		return api.Report{}, err
 	}
-	report.Online = true
+	report.Online, report.Encryption = true, map[string]api.Encryption{}
+	for _, host := range h.o.Cluster.Status().Hosts {
+		if host.State != meta.HostRemoved {
+			report.Encryption[host.Name] = EncryptionOf(host.Host)
+		}
+	}
 	for _, d := range h.o.Entrances {
 		report.Findings = append(report.Findings, d.check()...)
 	}

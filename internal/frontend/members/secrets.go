@@ -28,7 +28,8 @@ func (m *Members) secretsOf(ctx context.Context, r cluster.Removal) ([]api.Secre
 	}
 	var exposed []meta.Exposed
 	var users []accounts.User
-	if err := m.Log.Read(ctx, meta.GroupNamespace, func(s *meta.State) { exposed, users = s.ExposedPorts(), s.Accounts().Users() }); err != nil {
+	err := m.Log.Read(ctx, meta.GroupNamespace, func(s *meta.State) { exposed, users = s.ExposedPorts(), s.Accounts().Users() })
+	if err != nil {
 		return nil, err
 	}
 	return slices.Concat(list, m.BackupSecrets(), dnsKeys(exposed), passwordHashes(users)), nil

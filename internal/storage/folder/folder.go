@@ -13,6 +13,7 @@
 //	replicas/   facts about this host's volumes (internal/storage/replica)
 //	events/     the audit log (internal/frontend/audit)
 //	vms/        sockets and locks of virtual machines (vmm/qemu)
+//	tmp/        temporary files, if the folder is encrypted
 //	api.sock, nbd.sock   the sockets, unless they are elsewhere
 package folder
 
@@ -39,6 +40,7 @@ import (
 	"scstore/fs/block/disk"
 	"scstore/internal/base/shell"
 	"scstore/internal/control/health"
+	"scstore/internal/storage/encryption"
 	"scstore/internal/storage/mount"
 	"scstore/internal/storage/volumes"
 )
@@ -128,6 +130,9 @@ func Refused(err error) error {
 
 // checkFolder checks that the folder is a store, or that it is empty and may become one.
 func checkFolder(path string, create bool) error {
+	if err := encryption.CheckUnlocked(path); err != nil {
+		return err
+	}
 	entries, err := os.ReadDir(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return scstore.Hint(fmt.Errorf("folder %q: %w", path, scstore.ErrNotFound), "set --dir to the data folder of a host")
@@ -375,6 +380,7 @@ func (f *Folder) CreatedAt() time.Time { return f.mark.CreatedAt }
 // Identify returns the id of the store in a folder, which may be in use. It changes nothing. Errors: ErrNotFound if
 // the folder is missing or has no store; ErrInvalid if it contains something else; ErrVersion, ErrCorrupt.
 func Identify(path string) (id scstore.StoreID, err error) {
+	path = encryption.Resolve(path)
 	if err := checkFolder(path, false); err != nil {
 		return id, err
 	}
@@ -390,6 +396,7 @@ func Identify(path string) (id scstore.StoreID, err error) {
 
 // UnmountOffline is mount.UnmountOffline, during which no host can start. Errors: ErrNotFound also if a host runs.
 func UnmountOffline(store, dir string) error {
+	store = encryption.Resolve(store)
 	lock := flock.New(filepath.Join(store, lockName), flock.SetFlag(os.O_RDONLY))
 	if free, err := lock.TryLock(); err != nil || !free {
 		return fmt.Errorf("a stopped host in %s: %w", store, scstore.ErrNotFound)

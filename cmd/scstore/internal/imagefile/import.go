@@ -40,7 +40,8 @@ func NewImport(e *cli.Env) *cobra.Command {
   OVA, tar   the disk in it; --disk names it if there are several
   gzip, xz, zstd, bzip2, lz4
              unpacked on the fly. A raw disk is read twice unless --size gives its
-             size; another format is unpacked into TMPDIR or /var/tmp first
+             size; another format is unpacked into TMPDIR or /var/tmp first, or
+             into the data directory on an encrypted host
 
 Formats can be nested, as in disk.qcow2.xz, or disk.raw in a .tar.gz. Other files (zip, 7z,
 backups, saved states, ...) are refused; --format raw takes the bytes unchanged. FILE may be

@@ -9,6 +9,7 @@ import (
 	"os"
 	"slices"
 	"strings"
+	"syscall"
 
 	"scstore"
 	"scstore/cmd/scstore/internal/cli"
@@ -142,10 +143,11 @@ func openStream(ctx context.Context, e *cli.Env, s *diskfile.Stream, o Options) 
 	}, nil
 }
 
-// spool writes a stream to an unnamed file in cli.ScratchFolder. The file disappears when it is
+// spool writes a stream to an unnamed file in the scratch folder. The file disappears when it is
 // closed, however this process ends.
 func spool(ctx context.Context, e *cli.Env, s *diskfile.Stream) (in *input, err error) {
-	f, err := os.CreateTemp(cli.ScratchFolder(), "scstore-import-*")
+	where := scratchFor(ctx, e)
+	f, err := os.CreateTemp(where.dir, "scstore-import-*")
 	if err != nil {
 		return nil, fmt.Errorf("make a temporary file: %w", err)
 	}
@@ -153,7 +155,7 @@ func spool(ctx context.Context, e *cli.Env, s *diskfile.Stream) (in *input, err 
 	if err := os.Remove(f.Name()); err != nil {
 		return nil, fmt.Errorf("make a temporary file: %w", err)
 	}
-	e.Message("import: it is %s, which needs random access: writing it to %s first", s.Kind.Name, cli.ScratchFolder())
+	e.Message("import: it is %s, which needs random access: writing it to %s first", s.Kind.Name, where.dir)
 	buf := make([]byte, copyBytes)
 	in = &input{file: f}
 	for {
@@ -161,8 +163,11 @@ func spool(ctx context.Context, e *cli.Env, s *diskfile.Stream) (in *input, err 
 		if err != nil && !errors.Is(err, io.EOF) {
 			return nil, err
 		}
+		if in.sizeBytes+int64(n) > where.maxBytes {
+			return nil, where.writeError(syscall.ENOSPC)
+		}
 		if werr := writeBlocks(io.NewOffsetWriter(f, in.sizeBytes), buf[:n]); werr != nil {
-			return nil, spoolError(werr)
+			return nil, where.writeError(werr)
 		}
 		in.sizeBytes += int64(n)
 		switch {
@@ -170,7 +175,7 @@ func spool(ctx context.Context, e *cli.Env, s *diskfile.Stream) (in *input, err 
 			_, err := checkSize(in.sizeBytes)
 			return nil, err
 		case err != nil:
-			return in, spoolError(f.Truncate(in.sizeBytes))
+			return in, where.writeError(f.Truncate(in.sizeBytes))
 		}
 	}
 }
@@ -185,18 +190,6 @@ func writeBlocks(w io.WriterAt, p []byte) error {
 		if _, err := w.WriteAt(block, int64(off)); err != nil {
 			return err
 		}
-	}
-	return nil
-}
-
-// spoolError makes clear that the local disk caused the error.
-func spoolError(err error) error {
-	if err != nil && cli.IsNoSpace(err) {
-		return scstore.Hint(fmt.Errorf("write the temporary file: %w", scstore.ErrNoSpace),
-			"set TMPDIR to a folder with more space, or unpack the file first")
-	}
-	if err != nil {
-		return fmt.Errorf("write the temporary file: %w", err)
 	}
 	return nil
 }

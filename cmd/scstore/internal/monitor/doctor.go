@@ -4,6 +4,9 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"maps"
+	"slices"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -111,6 +114,7 @@ func examine(ctx context.Context, e *cli.Env, dir string, rebuild bool) (api.Rep
 
 func printReport(w io.Writer, r api.Report) {
 	fmt.Fprintf(w, "checked %s, %d findings\n", show.Size(r.VerifiedBytes), len(r.Findings))
+	printEncryption(w, r.Encryption)
 	for _, f := range r.Findings {
 		fmt.Fprintf(w, "%s: %s: %s\n", f.Severity, f.Subject, cli.OneLine(f.Message))
 		if f.Volume != "" && f.VolumeID != "" {
@@ -122,5 +126,20 @@ func printReport(w io.Writer, r api.Report) {
 		if f.Hint != "" {
 			fmt.Fprintf(w, "  hint: %s\n", cli.OneLine(f.Hint))
 		}
+	}
+}
+
+// printEncryption prints one line that says which hosts have which encryption.
+func printEncryption(w io.Writer, hosts map[string]api.Encryption) {
+	byKind := map[api.Encryption][]string{}
+	for _, name := range slices.Sorted(maps.Keys(hosts)) {
+		byKind[hosts[name]] = append(byKind[hosts[name]], name)
+	}
+	var parts []string
+	for _, kind := range slices.Sorted(maps.Keys(byKind)) {
+		parts = append(parts, fmt.Sprintf("%s on %s", kind, strings.Join(byKind[kind], ", ")))
+	}
+	if len(parts) > 0 {
+		fmt.Fprintf(w, "encryption at rest: %s\n", strings.Join(parts, "; "))
 	}
 }

@@ -42,6 +42,9 @@ func loadConfig(path string, flags *pflag.FlagSet, values *serveFlags) (*config,
 		return c, nil
 	}
 	flags.Visit(func(f *pflag.Flag) { c.fixed = append(c.fixed, f.Name) })
+	if values.o.DataKey.IsSet() { // Either flag overrides both settings.
+		c.fixed = append(c.fixed, dataKeyFlags...)
+	}
 	var err error
 	c.applied, err = c.read(flags)
 	return c, err

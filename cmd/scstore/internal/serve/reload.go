@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/spf13/pflag"
 
@@ -62,14 +63,15 @@ func (r *runningConfig) propose() (p proposal, err error) {
 	p.flags.VisitAll(func(f *pflag.Flag) {
 		switch {
 		case slices.Equal(p.values[f.Name], r.applied[f.Name]):
+		case slices.Contains(dataKeyFlags, f.Name): // A host that runs needs no key.
 		case slices.Contains(reloadable, f.Name):
 			p.soon = append(p.soon, f.Name)
 		default:
 			p.later = append(p.later, f.Name)
 		}
 	})
-	if p.soon == nil && p.later == nil {
-		return p, nil
+	if err := r.checkDataKey(values.o); err != nil || p.soon == nil && p.later == nil {
+		return p, err
 	}
 	quiet := p.flags.Lookup("quiet").Value.String() == "true" || slices.Contains(r.fixed, "quiet") && r.e.Quiet
 	p.level, err = values.logLevel.level(quiet, r.e.Getenv)
@@ -84,6 +86,23 @@ func (r *runningConfig) propose() (p proposal, err error) {
 		return p, err
 	}
 	return p, r.verify(p.o)
+}
+
+// keyCheckTimeout is how long a status waits for a new data-key-command.
+const keyCheckTimeout = 3 * time.Second
+
+// checkDataKey tries a source of the key that is new in the file, until it has worked once. Precondition: mu is held.
+func (r *runningConfig) checkDataKey(next host.Options) error {
+	if next.DataKey == r.o.DataKey {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), keyCheckTimeout)
+	defer cancel()
+	if err := host.Unlock(ctx, next); err != nil {
+		return err
+	}
+	r.o.DataKey = next.DataKey
+	return nil
 }
 
 // findings says how the file differs from what is in force. It reads the file each time, so that a mistake is known

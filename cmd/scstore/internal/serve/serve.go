@@ -66,6 +66,10 @@ scrub-rate. Other changes need a restart. The log, scstore status and scstore do
 pending changes, and mistakes that would make the next start fail. --check validates the
 settings and exits; you can use it while the host is running.
 
+A host that scstore setup --encrypt has prepared starts only with its key, from
+--data-key-file or --data-key-command. Either may also deliver the recovery key. --check
+unlocks the data directory too, as commands with --dir need after a reboot.
+
 Once scstore setup has used a settings file, the host refuses to start with an empty folder,
 such as the mount point of a missing disk.`
 
@@ -95,7 +99,7 @@ func NewServe(e *cli.Env) *cobra.Command {
 				return err
 			}
 			if check {
-				return checkSettings(e, o, conf)
+				return checkSettings(cmd.Context(), e, o, conf)
 			}
 			return serve(cmd.Context(), e, o, conf)
 		},
@@ -107,7 +111,10 @@ func NewServe(e *cli.Env) *cobra.Command {
 }
 
 // checkSettings carries out serve --check.
-func checkSettings(e *cli.Env, o host.Options, conf *config) error {
+func checkSettings(ctx context.Context, e *cli.Env, o host.Options, conf *config) error {
+	if err := host.Unlock(ctx, o); err != nil {
+		return err
+	}
 	if err := conf.verify(o); err != nil {
 		return err
 	}
@@ -131,6 +138,7 @@ func (s *serveFlags) define(f *pflag.FlagSet) {
 	f.Var(flags.OrNever(&o.ScrubEvery), "scrub-every", "interval between automatic scrubs, or never (default 30d)")
 	f.StringVar(&s.scrubRate, "scrub-rate", "", "read rate of automatic scrubs in bytes per second (default 50M)")
 	f.Var(&s.logLevel, "log-level", "debug, info, warn or error (default info, or warn with --quiet; env SCSTORE_LOG_LEVEL)")
+	defineDataKey(f, &o.DataKey)
 	eventFlags(f, o)
 	scheduleFlags(f, o)
 	f.StringVar(&s.mapMemory, "map-memory", "", "memory for the extent map (default 32M)")
@@ -261,6 +269,9 @@ func serve(ctx context.Context, e *cli.Env, o host.Options, conf *config) error 
 	}
 	if os.Getenv("GOGC") == "" {
 		debug.SetGCPercent(serveGCPercent)
+	}
+	if err := unlockToServe(ctx, o); err != nil {
+		return err
 	}
 	running := &runningConfig{config: conf, e: e, o: o}
 	o.Settings, o.MountKeeper = running.findings, []string{os.Args[0], keepMount}

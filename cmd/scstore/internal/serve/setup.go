@@ -20,6 +20,7 @@ import (
 	"scstore/internal/api"
 	"scstore/internal/base/shell"
 	"scstore/internal/host"
+	"scstore/internal/storage/encryption"
 )
 
 const setupHelp = `Set up this machine as a host, start its service, and enable the service at boot. On a
@@ -33,6 +34,12 @@ In the firewall, open UDP port 7400 between the hosts, and TCP port 7443 for the
 The first host creates the account admin, and prints its password once. All other settings
 are in the settings file, which the command creates if it is missing. It is safe to repeat
 the command. To change the address, stop the service first.
+
+--encrypt encrypts a new data directory with the kernel's fscrypt, and prints a recovery
+key once. Keep that key away from this machine. At each start, the host gets its data key
+from a systemd credential that setup creates, or from --data-key-file or --data-key-command.
+On an encrypted host, repeat the command to change the data key; no data are rewritten. If
+the old key is lost, it asks for the recovery key, or reads that from standard input.
 
 After setup, the host refuses to start with an empty folder, such as the mount point of a
 missing disk. The ID of its store is recorded next to the settings file, in a file that ends
@@ -49,7 +56,8 @@ const (
 // answers are what setup must know.
 type answers struct {
 	site, name, address, join string
-	witness                   bool
+	witness, encrypt          bool
+	dataKey                   encryption.Source
 }
 
 // setupResult is what setup prints.
@@ -60,6 +68,8 @@ type setupResult struct {
 	User     string `json:"user,omitempty"` // of a new account
 	Password string `json:"password,omitempty"`
 	Started  bool   `json:"started"`
+
+	RecoveryKey string `json:"recovery_key,omitempty"` // of a data directory that was encrypted just now
 }
 
 // NewSetup returns the command "scstore setup".
@@ -67,11 +77,16 @@ func NewSetup(e *cli.Env) *cobra.Command {
 	var a answers
 	file, noStart := "", false
 	cmd := &cobra.Command{
-		Use:   "setup [--site SITE | --join TOKEN] [--address HOST[:PORT]]",
+		Use:   "setup [--site SITE | --join TOKEN] [--address HOST[:PORT]] [--encrypt]",
 		Short: "set up this machine as a host, and start its service",
 		Long:  setupHelp,
 		Args:  cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			for _, name := range dataKeyFlags {
+				if f := cmd.Flags().Lookup(name); f.Changed && f.Value.String() == "" {
+					return cli.UsageError(cmd, "--"+name+" is empty")
+				}
+			}
 			if file != defaultConfig && !noStart {
 				return cli.UsageError(cmd, "the service reads "+defaultConfig+", so another --config needs --no-start")
 			}
@@ -96,6 +111,8 @@ func NewSetup(e *cli.Env) *cobra.Command {
 	f.StringVar(&a.address, "address", "", "address at which other hosts reach this one (default: the machine's addresses)")
 	f.StringVar(&a.join, "join", "", "token of the cluster to join, or @FILE (env SCSTORE_JOIN_TOKEN)")
 	f.BoolVar(&a.witness, "witness", false, "make this host a witness, which counts towards the quorum but stores no volumes")
+	f.BoolVar(&a.encrypt, "encrypt", false, "encrypt the data directory, or change its key")
+	defineDataKey(f, &a.dataKey)
 	f.StringVar(&file, "config", defaultConfig, "path of the settings file")
 	f.BoolVar(&noStart, "no-start", false, "prepare the host, but do not start the service")
 	return cmd
@@ -158,14 +175,29 @@ func setUp(ctx context.Context, e *cli.Env, file string, a answers, start bool) 
 		return err
 	}
 	o.Logger, o.Setup = nil, true
+	recoveryKey := ""
+	if a.encrypt || a.dataKey.IsSet() || o.DataKey.IsSet() {
+		x := encrypter{e: e, conf: conf, o: o, asked: a.encrypt, given: a.dataKey}
+		o.DataKey, recoveryKey, err = x.run(ctx)
+	} else {
+		err = host.Unlock(ctx, o)
+	}
+	if err != nil {
+		return err
+	}
 	result, running, err := runningHost(ctx, o, host.ClaimOf(file))
 	if !running {
 		e.Message("preparing %s", o.Dir)
 		result, err = prepareHost(ctx, e, o, conf)
 	}
+	if err != nil && recoveryKey != "" { // The directory stays encrypted, and the user may finish the work with serve.
+		only := setupResult{RecoveryKey: recoveryKey}
+		return errors.Join(err, e.Print(only, only.printRecoveryKey))
+	}
 	if err != nil {
 		return err
 	}
+	result.RecoveryKey = recoveryKey
 	claim(e, conf, o.Dir)
 	for _, f := range host.CopyOnWriteWarning(o.Dir) {
 		e.Message("warning: %s; %s", f.Message, f.Hint)
@@ -249,6 +281,13 @@ func startService(ctx context.Context) error {
 	return nil
 }
 
+func (r setupResult) printRecoveryKey(w io.Writer) {
+	if r.RecoveryKey != "" {
+		fmt.Fprintf(w, "recovery key\t%s\n", r.RecoveryKey)
+		fmt.Fprintln(w, "\t(shown once; it opens the disk anywhere, so keep it secret, and away from this machine)")
+	}
+}
+
 func printSetup(e *cli.Env, r setupResult, file string) error {
 	return e.Print(r, func(w io.Writer) {
 		fmt.Fprintf(w, "host\t%s of site %s\n", r.Host, r.Site)
@@ -258,6 +297,7 @@ func printSetup(e *cli.Env, r setupResult, file string) error {
 		if r.User != "" {
 			fmt.Fprintf(w, "user\t%s\npassword\t%s (shown once; scstore user passwd %s changes it)\n", r.User, r.Password, r.User)
 		}
+		r.printRecoveryKey(w)
 		if !r.Started && file == defaultConfig && shell.Host() == shell.AsService {
 			fmt.Fprintln(w, "start it\tsystemctl enable --now scstore")
 		} else if !r.Started {

@@ -103,11 +103,14 @@ export function removeHost({ name }) {
     fields: [{ name: 'force', label: 'Remove it even if data are lost', type: 'checkbox' }],
     command: (v, dry) => command('host remove', name, { ...v, 'dry-run': dry }),
     dryRun: (v) => remove(v, true).then((r) => preview(`The cluster would lose its copies of ${count(r.volumes, 'volume')}.`,
-      r.only_there.length && h('strong', `It still owns these volumes, or has the only current copy of them: ${r.only_there.join(', ')}.`), r.dependents?.map((d) => `Still on the host: ${dependentText(d)}.`))),
+      r.only_there.length && h('strong', `It still owns these volumes, or has the only current copy of them: ${r.only_there.join(', ')}.`), r.dependents?.map((d) => `Still on the host: ${dependentText(d)}.`),
+      r.encryption && `The encryption of its data directory is: ${r.encryption}.`,
+      r.secrets?.map((s) => `Its disk has ${s.what}. To replace that, ${s.remedy}.`), r.warnings?.map((text) => `Warning: ${text}.`))),
     async run(v) {
       leavePage('hosts', name);
-      await remove(v, false);
-      return `Host ${name} was removed.`;
+      const { secrets = [], warnings = [] } = await remove(v, false);
+      return [`Host ${name} was removed.`, ...secrets.map((s) => `Its disk has ${s.what}: ${s.remedy}.`),
+        ...warnings.map((text) => `Warning: ${text}.`)].join(' ');
     },
   });
 }

@@ -38,6 +38,7 @@ export function hosts(get, cluster) {
         show: (host) => !!host.memory_bytes && gauge('memory of VMs', memory(host), `${bytes(host.vm_memory_bytes)} of ${bytes(host.memory_bytes)}`) },
       { title: 'Free space', unit: 'bytes', value: freeBytes, show: (host) => !!host.cpus && bytes(freeBytes(host)) },
       { title: 'Volumes', wide: true, unit: 'owned', value: (host) => host.volumes },
+      { title: 'Encryption', wide: true, value: (host) => host.encryption ?? 'unknown' },
       { title: 'Version', wide: true, value: versionOf },
     ].slice(0, hasRole('reader') ? undefined : 4))), // tenants get no figures of hosts
     tokens?.length > 0 && card('Unused join tokens', tokens.map((t) =>
