@@ -192,7 +192,7 @@ func (d *day) noteKeys(store string) {
 	words := bytes.Fields(read(filepath.Join(d.outside, "backup.key")))
 	key, err := hex.DecodeString(string(words[len(words)-1]))
 	check(d.t, err)
-	d.planted["backup key"] = []byte(strings.ReplaceAll(fmt.Sprint(key), " ", ",")) // The log has it in JSON.
+	d.planted["backup key"] = []byte(strings.ReplaceAll(fmt.Sprintf("%d", key), " ", ",")) // The log has it in JSON.
 	variety := func(b []byte) int { return len(slices.Compact(slices.Sorted(slices.Values(b)))) }
 	pieces := slices.Collect(slices.Chunk(read(filepath.Join(store, "vms/*/tpm/*.permall")), 32))
 	d.planted["TPM's seeds"] = slices.MaxFunc(pieces, func(a, b []byte) int { return variety(a) - variety(b) })
