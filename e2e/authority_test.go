@@ -86,7 +86,8 @@ func TestAuthority_IsReplacedUnderAGuestWithKillsAndAHostDown(t *testing.T) {
 		fingerprint := repeated.result()
 		for _, site := range s.Names() {
 			if got := fingerprintAt(t, s, site); got != fingerprint || seen[got] {
-				t.Fatalf("after a kill of %s at %s, site %s has the authority %s, want the new one %s", kill.site, kill.point, site, got, fingerprint)
+				t.Fatalf("after a kill of %s at %s, site %s has the authority %s, want the new one %s", kill.site, kill.point, site, got,
+					fingerprint)
 			}
 		}
 		seen[fingerprint] = true
@@ -107,7 +108,8 @@ type replacement struct {
 
 func replaceInBackground(t testing.TB, s *e2e.Sites, site string) *replacement {
 	r := &replacement{t: t, out: new(lockedText), said: new(lockedText)}
-	cmd := s.Command(t.Context(), site, program, "--host", "unix:"+filepath.Join(s.Folder(site), "api.sock"), "cluster", "replace-authority")
+	cmd := s.Command(t.Context(), site, program, "--host", "unix:"+filepath.Join(s.Folder(site), "api.sock"), "cluster",
+		"replace-authority")
 	cmd.Stdout, cmd.Stderr = r.out, r.said
 	check(t, cmd.Start())
 	r.wait = cmd.Wait

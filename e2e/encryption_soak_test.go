@@ -56,13 +56,15 @@ func TestPackage_AnEncryptedHostReturnsAfterARebootAndOnAnotherMachine(t *testin
 	kernel, err := e2e.FetchFullKernel(t.Context(), kernelCache+"-full")
 	check(t, err)
 	check(t, kernel.MakeInitramfs(t.Context(), initramfs, systemdInit,
-		"virtio_pci", "virtio_blk", "crc32c_generic", "ext4", "ecb", "cbc", "xts", "cts", "sha512_generic", "dm_crypt", "loop", "algif_skcipher"))
+		"virtio_pci", "virtio_blk", "crc32c_generic", "ext4", "ecb", "cbc", "xts", "cts", "sha512_generic", "dm_crypt", "loop",
+		"algif_skcipher"))
 	s := serve(t, dir)
 	t.Cleanup(func() { check(t, e2e.KillMachines(dir)) })
 	run(t, s, "image", "import", debianWithTPM(t), "debian")
 	run(t, s, "volume", "create", "data", "--size", "3G")
 	start := func(name string, flags ...string) *vmConsole {
-		run(t, s, append([]string{"vm", "create", name, "--image", "debian", "--memory", "1G", "--kernel", kernel.Path, "--initrd", initramfs,
+		run(t, s, append([]string{"vm", "create", name, "--image", "debian", "--memory", "1G", "--kernel", kernel.Path, "--initrd",
+			initramfs,
 			"--append", "console=ttyS0 quiet"}, flags...)...)
 		run(t, s, "vm", "attach", name, "data")
 		run(t, s, "vm", "start", name)

@@ -139,11 +139,13 @@ func (d *day) work(temporary string) (bundle []byte) {
 	t.Cleanup(func() { _ = e2e.KillMachines(store) }) // The disk may be unmounted.
 
 	run(t, d.host, "image", "import", d.packedImage("import"), d.plant("name"))
-	tool(t, "curl", "-fsS", "--unix-socket", filepath.Join(d.dir, "api.sock"), "-T", d.packedImage("upload"), "http://host/v1/images/up/file")
+	tool(t, "curl", "-fsS", "--unix-socket", filepath.Join(d.dir, "api.sock"), "-T", d.packedImage("upload"),
+		"http://host/v1/images/up/file")
 	tool(t, "sh", "-ec", `echo $1 >$0/file; sync $0/file`, mount, d.plant("file"))
 	userData := filepath.Join(d.outside, "user-data")
 	check(t, os.WriteFile(userData, []byte("#cloud-config\npassword: "+d.plant("user data")+"\n"), 0o600))
-	run(t, d.host, append([]string{"vm", "create", "web", "--size", "64M", "--memory", "512M", "--tpm", "--user-data", userData}, boot...)...)
+	run(t, d.host, append([]string{"vm", "create", "web", "--size", "64M", "--memory", "512M", "--tpm", "--user-data", userData},
+		boot...)...)
 	run(t, d.host, "vm", "start", "web")
 	guest := attachConsole(t, d.dir, "web")
 	guest.expect("@ready")
@@ -157,7 +159,8 @@ func (d *day) work(temporary string) (bundle []byte) {
 	d.host = serve(t, d.dir, "--config", d.settings, "--mount", mount)
 	guest = attachConsole(t, d.dir, "web")
 	guest.tpm(fmt.Sprintf(tpmWrite, "kept"), "")
-	guest.do(`head -c 40 /dev/vda | grep %s && echo %s | dd of=/dev/vda seek=8 conv=fsync`, d.planted["guest's write"], d.plant("later write"))
+	guest.do(`head -c 40 /dev/vda | grep %s && echo %s | dd of=/dev/vda seek=8 conv=fsync`, d.planted["guest's write"],
+		d.plant("later write"))
 	run(t, d.host, "vm", "snapshot", "web@noon")
 	d.noteKeys(store)
 	run(t, d.host, "support", filepath.Join(d.outside, "bundle.zip"))
@@ -248,7 +251,8 @@ func TestEncryption_AHostStartsOnlyWithItsKey(t *testing.T) {
 			"only an empty data":   {"setup", "--no-start", "--config", settingsFor(t, disk.mounted), "--encrypt", "--data-key-file", key},
 			"a file and a command": {"serve", "--dir", dir, "--data-key-file", key, "--data-key-command", "cat " + key},
 		} {
-			if _, err := toolError(t, append([]string{"timeout", "60", program}, args...)...); err == nil || !strings.Contains(err.Error(), want) {
+			if _, err := toolError(t, append([]string{"timeout", "60", program}, args...)...); err == nil ||
+				!strings.Contains(err.Error(), want) {
 				t.Errorf("%s, %v: got %v, want a refusal with %q", state, args, err, want)
 			}
 		}

@@ -79,7 +79,8 @@ func (n *Net) clientTLS(disk scstore.StoreID) *tls.Config {
 			return n.foreign(c.cert, err)
 		}
 		if c.Disk != disk {
-			return refuse(reasonIdentity, fmt.Errorf("dialed disk %s, but %s with disk %s answers: %w", disk, c.Host, c.Disk, scstore.ErrInvalid))
+			return refuse(reasonIdentity,
+				fmt.Errorf("dialed disk %s, but %s with disk %s answers: %w", disk, c.Host, c.Disk, scstore.ErrInvalid))
 		}
 		return n.checkStanding(c)
 	}

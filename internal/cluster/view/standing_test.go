@@ -37,7 +37,8 @@ func TestStanding_NeedsTheListedKeyUnlessAnEarlierReleaseIsAMember(t *testing.T)
 				v.Hosts[h.Disk] = h
 			}
 			if got := FromFile(v.Known()).standing(c.id, c.keys); got != want {
-				t.Errorf("%s with %d keys, beside an earlier release in state %d: got %d, want %d", c.id.Host, len(c.keys), state, got, want)
+				t.Errorf("%s with %d keys, beside an earlier release in state %d: got %d, want %d", c.id.Host, len(c.keys), state, got,
+					want)
 			}
 		}
 	}

@@ -42,7 +42,8 @@ func dnsKeys(exposed []meta.Exposed) (list []api.Secret) {
 		}
 		list = append(list, api.Secret{
 			Kind: api.SecretDNSKey, Name: e.Name, What: "the key that updates the DNS name " + e.Name,
-			Remedy: fmt.Sprintf("replace the key at %s, and repeat scstore net expose for port %d with the new --dns-key", e.Server, e.Listen),
+			Remedy: fmt.Sprintf("replace the key at %s, and repeat scstore net expose for port %d with the new --dns-key", e.Server,
+				e.Listen),
 		})
 	}
 	return list
@@ -98,8 +99,9 @@ func (m *Members) ReplaceAuthority(ctx context.Context, req api.ReplaceAuthority
 // certified returns the users that have a client's certificate which has not expired.
 func certified(users []accounts.User) []string {
 	names, nowMs := []string{}, wallclock.Now().UnixMilli()
+	valid := func(t accounts.Token) bool { return t.Kind == accounts.KindCertificate && t.ExpiresAtMs > nowMs }
 	for _, u := range users {
-		if slices.ContainsFunc(u.Tokens, func(t accounts.Token) bool { return t.Kind == accounts.KindCertificate && t.ExpiresAtMs > nowMs }) {
+		if slices.ContainsFunc(u.Tokens, valid) {
 			names = append(names, u.Name)
 		}
 	}

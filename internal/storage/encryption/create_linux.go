@@ -35,7 +35,8 @@ func CheckCreate(dir string) error {
 	case errors.Is(err, errUnsupported):
 		return errFileSystem(dir, existing)
 	case err == nil:
-		return scstore.Hint(fmt.Errorf("%q lies in a directory that is encrypted already: %w", dir, scstore.ErrExists), "leave out --encrypt")
+		return scstore.Hint(fmt.Errorf("%q lies in a directory that is encrypted already: %w", dir, scstore.ErrExists),
+			"leave out --encrypt")
 	case !errors.Is(err, errNoPolicy):
 		return err
 	}
@@ -52,8 +53,8 @@ func checkEmpty(dir string) error {
 		if e.Name() == lostFound || e.Name() == innerName && e.IsDir() && checkEmpty(filepath.Join(dir, innerName)) == nil {
 			continue
 		}
-		return scstore.Hint(fmt.Errorf("only an empty data directory can be encrypted, and %q contains %q: %w", dir, e.Name(), scstore.ErrExists),
-			"to convert a host, drain and remove it, erase its disk, and join again with scstore setup --encrypt --join TOKEN")
+		err := fmt.Errorf("only an empty data directory can be encrypted, and %q contains %q: %w", dir, e.Name(), scstore.ErrExists)
+		return scstore.Hint(err, "to convert a host, drain and remove it, erase its disk, and join again with scstore setup --encrypt --join TOKEN")
 	}
 	return disk.Explain(err)
 }

@@ -58,8 +58,8 @@ func (s Source) Read(ctx context.Context) (key Key, err error) {
 		return nil, scstore.Hint(fmt.Errorf("get the data key: %w", err), "%s", hintRecover)
 	}
 	if n := len(key.trimmed()); n < MinKeyBytes {
-		return nil, scstore.Hint(fmt.Errorf("the data key from %s has %d bytes, want at least %d: %w", s, n, MinKeyBytes, scstore.ErrInvalid),
-			"a new host needs a random key, such as the output of openssl rand -hex 32")
+		err := fmt.Errorf("the data key from %s has %d bytes, want at least %d: %w", s, n, MinKeyBytes, scstore.ErrInvalid)
+		return nil, scstore.Hint(err, "a new host needs a random key, such as the output of openssl rand -hex 32")
 	}
 	return key, nil
 }

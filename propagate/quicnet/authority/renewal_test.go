@@ -113,7 +113,8 @@ func TestCompleteUnder_ACrashLeavesTheOldAuthorityOrTheNewOne(t *testing.T) {
 				loaded, err := Load(f.dir)
 				noError(t, err)
 				got := loaded.Authority()
-				if got.Fingerprint() != want.Fingerprint() || got.HoldsKey() != want.HoldsKey() || !slices.Contains(Lineage(shown(t, loaded)), listed) {
+				if got.Fingerprint() != want.Fingerprint() || got.HoldsKey() != want.HoldsKey() ||
+					!slices.Contains(Lineage(shown(t, loaded)), listed) {
 					t.Errorf("after %d steps, with the key %v: another authority, or no proof of the listed key", steps, withKey)
 				}
 			}

@@ -71,7 +71,8 @@ func tellSecrets(e *cli.Env, r api.HostRemoval) {
 	case "": // The host that has answered runs an earlier release.
 		return
 	case api.EncryptionFscrypt, api.EncryptionDevice:
-		e.Message("its data directory is encrypted (%s), so its disk reveals nothing unless the key is on it, or was exposed too", r.Encryption)
+		e.Message("its data directory is encrypted (%s), so its disk reveals nothing unless the key is on it, or was exposed too",
+			r.Encryption)
 	case api.EncryptionNone:
 		e.Message("its data directory is not encrypted: erase its disks before they leave your hands")
 	case api.EncryptionUnknown:

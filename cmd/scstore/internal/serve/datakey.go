@@ -86,7 +86,8 @@ func withDataKey(text string, source encryption.Source) (string, error) {
 	maps.DeleteFunc(want, func(name string, _ []string) bool { return slices.Contains(dataKeyFlags, name) })
 	want[key] = []string{value}
 	if got, err := parseConfig(b.String()); err != nil || !maps.EqualFunc(got, want, slices.Equal) {
-		return "", scstore.Hint(fmt.Errorf("a line cannot be added to it: %w", scstore.ErrInvalid), "write one setting on each line, unindented")
+		return "", scstore.Hint(fmt.Errorf("a line cannot be added to it: %w", scstore.ErrInvalid),
+			"write one setting on each line, unindented")
 	}
 	return b.String(), nil
 }

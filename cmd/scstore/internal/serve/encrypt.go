@@ -203,7 +203,8 @@ func (x *encrypter) explain(ctx context.Context, source encryption.Source) {
 		x.e.Message("the data key is a systemd credential that this machine's TPM seals: a disk alone reveals nothing, "+
 			"but the whole machine unlocks itself for whoever gets it, and %s", running)
 	case source == own.source():
-		x.e.Message("the data key is a systemd credential, and this machine has no TPM: a copy of the system disk opens it, and %s", running)
+		x.e.Message("the data key is a systemd credential, and this machine has no TPM: a copy of the system disk opens it, and %s",
+			running)
 		x.warnOfSameDisk(systemdSecret)
 	case source.File != "":
 		x.e.Message("the data key is in %s: whoever gets that file can open the disk, and %s", source.File, running)
