@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"regexp"
+	"slices"
 	"strings"
 	"testing"
 	"time"
@@ -63,9 +64,8 @@ func TestPackage_AnEncryptedHostReturnsAfterARebootAndOnAnotherMachine(t *testin
 	run(t, s, "image", "import", debianWithTPM(t), "debian")
 	run(t, s, "volume", "create", "data", "--size", "3G")
 	start := func(name string, flags ...string) *vmConsole {
-		run(t, s, append([]string{"vm", "create", name, "--image", "debian", "--memory", "1G", "--kernel", kernel.Path, "--initrd",
-			initramfs,
-			"--append", "console=ttyS0 quiet"}, flags...)...)
+		boot := []string{"--kernel", kernel.Path, "--initrd", initramfs, "--append", "console=ttyS0 quiet"}
+		run(t, s, slices.Concat([]string{"vm", "create", name, "--image", "debian", "--memory", "1G"}, boot, flags)...)
 		run(t, s, "vm", "attach", name, "data")
 		run(t, s, "vm", "start", name)
 		guest := attachConsole(t, dir, name)
@@ -90,7 +90,7 @@ func TestPackage_AnEncryptedHostReturnsAfterARebootAndOnAnotherMachine(t *testin
 	first.do(`useradd -G scstore ann; su ann -c 'scstore volume ls; touch /var/lib/scstore/encrypted/tmp/mine'`)
 	first.do(`cp /etc/scstore/scstore.yaml.cred /old; scstore setup --encrypt; if cmp /old /etc/scstore/scstore.yaml.cred; then false; fi`)
 	reboot(first)
-	run(t, s, "vm", "stop", "first")
+	run(t, s, "vm", "stop", "--force", "first") // The machine dies, and its data disk goes to another one.
 	run(t, s, "vm", "detach", "first", "data")
 
 	second := start("second")

@@ -22,8 +22,8 @@ func (m *Members) secretsOf(ctx context.Context, r cluster.Removal) ([]api.Secre
 	list := []api.Secret{}
 	if r.ExposesAuthority {
 		list = append(list, api.Secret{
-			Kind: api.SecretAuthority, What: "the certificate authority's key, with which anyone can pose as a host to clients and new hosts",
-			Remedy: "run scstore cluster replace-authority",
+			Kind: api.SecretAuthority, Remedy: "run scstore cluster replace-authority",
+			What: "the certificate authority's key, with which anyone can pose as a host to clients and new hosts",
 		})
 	}
 	var exposed []meta.Exposed

@@ -54,7 +54,8 @@ func checkEmpty(dir string) error {
 			continue
 		}
 		err := fmt.Errorf("only an empty data directory can be encrypted, and %q contains %q: %w", dir, e.Name(), scstore.ErrExists)
-		return scstore.Hint(err, "to convert a host, drain and remove it, erase its disk, and join again with scstore setup --encrypt --join TOKEN")
+		return scstore.Hint(err,
+			"to convert a host, drain and remove it, erase its disk, and join again with scstore setup --encrypt --join TOKEN")
 	}
 	return disk.Explain(err)
 }
