@@ -73,7 +73,7 @@ func TestAuthority_IsReplacedUnderAGuestWithKillsAndAHostDown(t *testing.T) {
 		check(t, os.WriteFile(filepath.Join(points, kill.site, kill.point), []byte("kill"), 0o600))
 		interrupted := replaceInBackground(t, s, "c")
 		<-s.Host(kill.site).Exited()
-		interrupted.interrupt()
+		interrupted.end(os.Interrupt)
 		check(t, s.Kill(kill.site))
 		check(t, s.Start(t.Context(), kill.site))
 		check(t, s.WaitReady(t.Context(), kill.site))
@@ -102,19 +102,19 @@ func TestAuthority_IsReplacedUnderAGuestWithKillsAndAHostDown(t *testing.T) {
 type replacement struct {
 	t         testing.TB
 	out, said *lockedText
-	interrupt func() // is like Ctrl-C, and waits for the end
+	end       func(os.Signal) // sends a signal, and waits for the end
 	wait      func() error
 }
 
-func replaceInBackground(t testing.TB, s *e2e.Sites, site string) *replacement {
+func replaceInBackground(t testing.TB, s *e2e.Sites, site string, flags ...string) *replacement {
 	r := &replacement{t: t, out: new(lockedText), said: new(lockedText)}
-	cmd := s.Command(t.Context(), site, program, "--host", "unix:"+filepath.Join(s.Folder(site), "api.sock"), "cluster",
-		"replace-authority")
+	flags = append(flags, "--host", "unix:"+filepath.Join(s.Folder(site), "api.sock"), "cluster", "replace-authority")
+	cmd := s.Command(t.Context(), site, program, flags...)
 	cmd.Stdout, cmd.Stderr = r.out, r.said
 	check(t, cmd.Start())
 	r.wait = cmd.Wait
-	r.interrupt = func() {
-		_ = cmd.Process.Signal(os.Interrupt) // It may have ended with its host.
+	r.end = func(signal os.Signal) {
+		_ = cmd.Process.Signal(signal) // It may have ended with its host.
 		if cmd.Wait() == nil {
 			t.Errorf("the command has succeeded although a host is down: %s", r.said)
 		}
@@ -134,6 +134,29 @@ func (r *replacement) result() (fingerprint string) {
 		r.t.Fatalf("%v: %s", err, r.said)
 	}
 	return strings.TrimSpace(r.out.String())
+}
+
+// The wait outlasts the command's --timeout, which is for hosts that should answer.
+//
+//test:slow
+func TestAuthority_AClientThatHangsUpFinishesTheSameReplacement(t *testing.T) {
+	t.Parallel()
+	s := openSites(t, e2e.SitesOptions{Binary: program, RTT: time.Millisecond, Flags: tlsFlags})
+	check(t, s.Stop("c"))
+	dropped := replaceInBackground(t, s, "a", "--timeout", "2s")
+	dropped.awaitWord("authority: c1 (it does not answer)")
+	time.Sleep(5 * time.Second)
+	if strings.Contains(dropped.said.String(), "hint") {
+		t.Fatalf("the command has given up: %s", dropped.said)
+	}
+	dropped.end(os.Kill)
+	next := fingerprintAt(t, s, "a")
+	check(t, s.Start(t.Context(), "c"))
+	testkit.Eventually(t, "the host that was down has the new authority", func() bool { return fingerprintAt(t, s, "c") == next })
+	if said := at(t, s, "b", "doctor"); !strings.Contains(said, "replacement of the certificate authority is not finished") {
+		t.Errorf("doctor says:\n%s", said)
+	}
+	differs(t, "the authority after the repetition", strings.TrimSpace(at(t, s, "b", "cluster", "replace-authority")), next)
 }
 
 //test:slow

@@ -231,6 +231,10 @@ func TestEncryption_AHostStartsOnlyWithItsKey(t *testing.T) {
 	disk := newRawDisk(t, "600M", "encrypt,^has_journal", "async") // A journal would change with each mount.
 	dir, key, other := filepath.Join(disk.mounted, "data"), keyFile(t, dataKey+"\n"), keyFile(t, "the key of another host")
 	settings := settingsFor(t, dir)
+	if _, err := toolError(t, "sh", "-c", `"$@" >/dev/full`, "sh", program, "setup", "--no-start", "--config", settings,
+		"--encrypt", "--data-key-file", key); err == nil {
+		t.Error("setup has succeeded without printing the recovery key")
+	}
 	recoveryKey := setUpHost(t, settings, "--encrypt", "--data-key-file", key)
 	differs(t, "the recovery key of a repeated setup", setUpHost(t, settings, "--encrypt", "--data-key-file", key), "")
 	s, written := serve(t, dir, "--config", settings), &chain{blocks: 256}
@@ -241,6 +245,8 @@ func TestEncryption_AHostStartsOnlyWithItsKey(t *testing.T) {
 	for _, state := range []string{"unlocked", "locked"} {
 		before := disk.fingerprint()
 		for want, args := range map[string][]string{
+			"the same each time":   {"setup", "--no-start", "--config", settings, "--data-key-command", "date +%N; cat " + key},
+			"that it is to open":   {"setup", "--no-start", "--config", settings, "--data-key-command", "cat " + dir + "/store.json"},
 			"no key was given":     {"serve", "--dir", dir},
 			"the key is wrong":     {"serve", "--config", settings, "--data-key-command", "cat " + other},
 			"not found":            {"serve", "--dir", dir, "--data-key-file", key + ".gone"},
@@ -269,6 +275,11 @@ func TestEncryption_AHostStartsOnlyWithItsKey(t *testing.T) {
 	tool(t, program, "doctor", "--dir", dir)
 
 	s = serve(t, dir, "--config", settings)
+	check(t, os.Rename(key, key+".away"))
+	if status := run(t, s, "status"); !strings.Contains(status, "would fail to restart") {
+		t.Errorf("without the file of the key:\n%s", status)
+	}
+	check(t, os.Rename(key+".away", key))
 	setUpHost(t, settings, "--encrypt", "--data-key-command", "cat "+other)
 	if status := run(t, s, "status"); strings.Contains(status, "restart") {
 		t.Errorf("after the key was changed under a running host:\n%s", status)

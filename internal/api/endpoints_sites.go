@@ -119,9 +119,10 @@ func (c Calls) RemoveHost(ctx context.Context, name string, o RemoveOptions) (Ho
 	return removeHost.call(ctx, c, removal{name, o})
 }
 
+// It is no job, because a job would finish without its client. The user would then repeat the command, and so replace the authority twice.
 var replaceAuthority = declare(op[with[ReplaceAuthority], AuthorityReplacement]{
-	id: "ReplaceAuthority", route: "POST /v1/authority/replace", rule: need(admin, InCluster), job: "replace-authority",
-	work: func(ctx context.Context, s Service, in with[ReplaceAuthority], _ progress) (AuthorityReplacement, error) {
+	id: "ReplaceAuthority", route: "POST /v1/authority/replace", rule: need(admin, InCluster),
+	serve: func(ctx context.Context, s Service, in with[ReplaceAuthority]) (AuthorityReplacement, error) {
 		return s.ReplaceAuthority(ctx, in.Body)
 	},
 	audit: func(_ with[ReplaceAuthority], v AuthorityReplacement) Change {
@@ -131,7 +132,7 @@ var replaceAuthority = declare(op[with[ReplaceAuthority], AuthorityReplacement]{
 
 // ReplaceAuthority replaces the cluster's certificate authority, and returns when all hosts use the new one.
 func (c Calls) ReplaceAuthority(ctx context.Context, req ReplaceAuthority) (AuthorityReplacement, error) {
-	return replaceAuthority.follow(ctx, c, with[ReplaceAuthority]{req}, nil)
+	return replaceAuthority.call(ctx, c, with[ReplaceAuthority]{req})
 }
 
 var setPlacement = declare(op[namedWith[Placement], Placement]{

@@ -341,8 +341,6 @@ type Result struct {
 	Drill        *DrillReport   `json:"drill,omitempty"`
 	Site         *SiteReport    `json:"site,omitempty"` // of a failover or a failback
 
-	Authority *AuthorityReplacement `json:"authority,omitempty"`
-
 	Backup       *BackupReport       `json:"backup,omitempty"`
 	Verification *BackupVerification `json:"verification,omitempty"`
 	Pruned       *BackupRemoval      `json:"pruned,omitempty"`

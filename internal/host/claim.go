@@ -62,9 +62,6 @@ func (c Claim) Check(dir string) error {
 		shell.Quote(string(c)))
 }
 
-// Names reports whether there is a claim, and the folder has its store.
-func (c Claim) Names(dir string) bool { return exists(string(c)) && c.Check(dir) == nil }
-
 // Make claims the store in a folder, durably. It writes nothing if that is the claimed one already.
 func (c Claim) Make(dir string) error {
 	id, err := folder.Identify(dir)

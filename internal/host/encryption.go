@@ -71,15 +71,24 @@ func (s socketAccess) giveScratch(dir string) error {
 	return os.Chmod(dir, 0o700|write|write>>1|fs.ModeSticky)
 }
 
-// swapFindings warns if memory can reach a disk in the clear, which undoes the encryption of the data directory.
-func (h *Host) swapFindings() []api.Finding {
-	areas := encryption.PlainSwap()
-	if len(areas) == 0 || encryption.Of(h.o.Dir) != listing.Fscrypt {
+// encryptionFindings warns of what undoes the encryption of the data directory, or could lock its owner out.
+func (h *Host) encryptionFindings() (list []api.Finding) {
+	dir, err := encryption.Find(h.o.Dir)
+	if err != nil || dir == nil {
 		return nil
 	}
-	return []api.Finding{{
-		Severity: api.SeverityWarning, Subject: strings.Join(areas, ", "),
-		Message: "swap is not encrypted, so the memory of guests and the keys of this host can reach a disk in the clear",
-		Hint:    "turn it off with swapoff, or encrypt it in /etc/crypttab",
-	}}
+	if dir.Unshown {
+		list = append(list, api.Finding{
+			Severity: api.SeverityWarning, Subject: h.o.Dir, Message: "the recovery key of the data directory has never been shown",
+			Hint: "run scstore setup again, which prints it",
+		})
+	}
+	if areas := encryption.PlainSwap(); len(areas) > 0 {
+		list = append(list, api.Finding{
+			Severity: api.SeverityWarning, Subject: strings.Join(areas, ", "),
+			Message: "swap is not encrypted, so the memory of guests and the keys of this host can reach a disk in the clear",
+			Hint:    "turn it off with swapoff, or encrypt it in /etc/crypttab",
+		})
+	}
+	return list
 }

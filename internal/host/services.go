@@ -41,7 +41,7 @@ func (h *Host) openServices(ctx context.Context) error {
 		Here: h.disk(), Log: h.cluster, Client: h.Client, Names: h.Census.NamesByID, NATVia: h.NATVia, Work: h.work, Silent: h.Silent,
 		Readings: func() []replica.Reading { return replica.Readings(h.replicas) },
 	}
-	h.Members = &members.Members{Log: h.cluster, Finder: h.finder, Logger: h.log, BackupSecrets: h.backups.Secrets}
+	h.Members = &members.Members{Log: h.cluster, Finder: h.finder, Logger: h.log, BackupSecrets: h.backups.Secrets, Tell: h.audit.Tell}
 	if !h.o.withoutCompute {
 		h.openCompute(networkCluster)
 	}
@@ -128,7 +128,9 @@ func (h *Host) openHealth() *condition {
 
 // findings is health.Options.Examine.
 func (h *Host) findings(ctx context.Context) []api.Finding {
-	return append(h.guestFindings(ctx), h.swapFindings()...)
+
+	return slices.Concat(h.guestFindings(ctx), h.encryptionFindings(), h.AuthorityFindings())
+
 }
 
 // about is that of health.Options.

@@ -361,5 +361,6 @@ func pinned(token authority.Token, chain []*x509.Certificate) (*authority.Author
 		return a, nil
 	}
 	return nil, scstore.Hint(fmt.Errorf("the responding host does not have the certificate authority that the token expects: %w", scstore.ErrInvalid),
-		"create a token on a host of the cluster that you want to join, and check the address which that host advertises")
+		"create a token on a host of the cluster that you want to join, and check the address which that host advertises; "+
+			"a token from before the authority was replaced no longer works")
 }

@@ -23,6 +23,8 @@ import (
 const (
 	// adoptionPeriod is the time between two rounds of questions while hosts adopt an authority.
 	adoptionPeriod = 500 * time.Millisecond
+	// usualAdoption is how long a host may fail to adopt an authority, because it asks others that have not adopted it yet.
+	usualAdoption = 10 * time.Second
 	// createTimeout is how long one host has to create an authority and to propose it.
 	createTimeout = 10 * time.Second
 	// generationBytes is the length of a request of quicnet.KindAuthority: the generation to replace, big-endian.
@@ -159,7 +161,7 @@ func (m *Manager) create(ctx context.Context, after uint64) error {
 // awaitAdoption returns the authority that all active hosts use. If a host that may have its key is removed meanwhile, that authority
 // is replaced in turn.
 func (m *Manager) awaitAdoption(ctx context.Context, waiting func([]Laggard)) (meta.Authority, error) {
-	for {
+	for began := time.Now(); ; {
 		v, err := m.read(ctx)
 		if err != nil {
 			return meta.Authority{}, err
@@ -167,7 +169,7 @@ func (m *Manager) awaitAdoption(ctx context.Context, waiting func([]Laggard)) (m
 		var laggards []Laggard
 		if exposed(v) {
 			err = m.begin(ctx, v)
-		} else if laggards, err = m.laggards(ctx, v); err == nil && len(laggards) == 0 {
+		} else if laggards, err = m.laggards(ctx, v, time.Since(began) > usualAdoption); err == nil && len(laggards) == 0 {
 			return v.Authority, nil
 		}
 		if err != nil {
@@ -180,8 +182,8 @@ func (m *Manager) awaitAdoption(ctx context.Context, waiting func([]Laggard)) (m
 	}
 }
 
-// laggards asks all active hosts at once which authority they use.
-func (m *Manager) laggards(ctx context.Context, v *view.View) ([]Laggard, error) {
+// laggards asks all active hosts at once which authority they use. It reports their errors only if they are overdue.
+func (m *Manager) laggards(ctx context.Context, v *view.View, overdue bool) ([]Laggard, error) {
 	want, err := fingerprintOf(v.Authority)
 	if err != nil {
 		return nil, err
@@ -196,8 +198,11 @@ func (m *Manager) laggards(ctx context.Context, v *view.View) ([]Laggard, error)
 				list[i] = Laggard{h.Name, "it is starting"}
 			case err != nil:
 				list[i] = Laggard{h.Name, "it does not answer"}
-			case r.Authority != want || r.LacksKey:
+			case r.Authority == want && !r.LacksKey:
+			case overdue:
 				list[i] = Laggard{h.Name, r.Problem}
+			default:
+				list[i] = Laggard{Host: h.Name}
 			}
 		})
 	}

@@ -31,6 +31,7 @@ type Membership interface {
 	RemoveHost(ctx context.Context, name string, dryRun bool) (cluster.Removal, error)
 	ReplaceAuthority(ctx context.Context, dryRun bool, waiting func([]trust.Laggard)) (trust.Replacement, error)
 	Read(ctx context.Context, g meta.GroupID, f func(*meta.State)) error
+	View(g meta.GroupID, f func(*meta.State)) error
 	Status() cluster.Status
 	HostName(meta.DiskID) string
 }
@@ -42,6 +43,7 @@ type Members struct {
 	Logger *slog.Logger
 
 	BackupSecrets func() []api.Secret
+	Tell          func(context.Context, api.Event)
 }
 
 // NewToken creates a token with which one host can join a site.

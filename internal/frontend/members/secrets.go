@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"sync"
 
 	"scstore/consensus/meta"
 	"scstore/consensus/meta/accounts"
 	"scstore/internal/api"
-	"scstore/internal/api/job"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/base/wallclock"
@@ -79,21 +79,36 @@ func openings(r cluster.Removal) (list []string) {
 
 // ReplaceAuthority replaces the cluster's certificate authority, and returns when all hosts use the new one.
 func (m *Members) ReplaceAuthority(ctx context.Context, req api.ReplaceAuthority) (api.AuthorityReplacement, error) {
-	if req.DryRun {
-		job.MarkDryRun(ctx)
-	}
 	ctx = retry.Ensure(ctx)
 	out := api.AuthorityReplacement{DryRun: req.DryRun}
 	err := m.Log.Read(ctx, meta.GroupNamespace, func(s *meta.State) { out.Certificates = certified(s.Accounts().Users()) })
 	var done trust.Replacement
+	record := sync.OnceFunc(func() { // The audit log gets the call itself only if it is not interrupted.
+		m.Tell(ctx, api.Event{Kind: api.EventHost, Subject: "authority", Text: "the hosts are adopting a new certificate authority"})
+	})
 	if err == nil {
-		done, err = m.Log.ReplaceAuthority(ctx, req.DryRun, func(laggards []trust.Laggard) { tellOf(ctx, laggards) })
+		done, err = m.Log.ReplaceAuthority(ctx, req.DryRun, func(laggards []trust.Laggard) {
+			record()
+			tellOf(ctx, laggards)
+		})
 	}
 	if err != nil {
 		return api.AuthorityReplacement{}, fmt.Errorf("replace the certificate authority: %w", err)
 	}
 	out.Fingerprint, out.Resumed = done.Fingerprint, done.Resumed
 	return out, nil
+}
+
+// AuthorityFindings reports a replacement whose end no command has seen.
+func (m *Members) AuthorityFindings() []api.Finding {
+	pending := false
+	if m.Log.View(meta.GroupNamespace, func(s *meta.State) { pending = s.Authority().Pending }) != nil || !pending {
+		return nil
+	}
+	return []api.Finding{{
+		Severity: api.SeverityWarning, Subject: "authority", Message: "a replacement of the certificate authority is not finished",
+		Hint: "run scstore cluster replace-authority, which finishes it, and says what clients have to do",
+	}}
 }
 
 // certified returns the users that have a client's certificate which has not expired.

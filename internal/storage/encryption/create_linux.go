@@ -96,6 +96,9 @@ func Create(dir string, key Key, publish func() error) (Secret, error) {
 		return Secret{}, err
 	}
 	return secret, d.use(func(f *os.File) error {
+		if err := unix.Fsetxattr(int(f.Fd()), unshownAttribute, nil, 0); err != nil {
+			return fmt.Errorf("mark %q: %w", path, err)
+		}
 		if err := setPolicy(f, secret.masterKey().id()); err != nil {
 			return err
 		}

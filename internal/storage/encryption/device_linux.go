@@ -48,6 +48,9 @@ func mountOf(path string) mount {
 	return found
 }
 
+// FileSystemOf returns the type of the file system that has a path, as mount shows it.
+func FileSystemOf(path string) string { return mountOf(path).fileSystem }
+
 // sysfs is where the kernel describes the block devices.
 type sysfs string
 

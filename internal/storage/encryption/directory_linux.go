@@ -20,6 +20,8 @@ import (
 const (
 	// slotsAttribute is the extended attribute with the slots of a directory, one after the other.
 	slotsAttribute = "user.scstore.keys"
+	// unshownAttribute marks a directory whose recovery key has not reached a person yet.
+	unshownAttribute = "user.scstore.unshown"
 	// maxSlots is more than interrupted changes of the key can leave.
 	maxSlots = 8
 
@@ -38,6 +40,8 @@ type Directory struct {
 	path  string
 	id    keyID
 	slots []slot // none if another tool has encrypted it
+
+	Unshown bool // nobody has seen its recovery key
 }
 
 // Resolve returns where the store of a data directory is: the directory itself, or the encrypted one inside a mount point.
@@ -77,6 +81,8 @@ func examine(path string) (*Directory, error) {
 	if d.id, err = policyOf(f); err != nil {
 		return nil, err
 	}
+	_, err = unix.Fgetxattr(int(f.Fd()), unshownAttribute, nil)
+	d.Unshown = err == nil
 	stored := make([]byte, maxSlots*len(slot{}))
 	n, err := unix.Fgetxattr(int(f.Fd()), slotsAttribute, stored)
 	if err != nil { // The recovery key needs no slot.
@@ -117,6 +123,24 @@ func (d *Directory) use(do func(*os.File) error) error {
 func (d *Directory) Unlock(s Secret) error {
 	return d.use(func(f *os.File) error { return addKey(f, s.masterKey()) })
 }
+
+// MarkShown records that a person has got the recovery key.
+func (d *Directory) MarkShown() error {
+	return d.use(func(f *os.File) error { return errors.Join(unix.Fremovexattr(int(f.Fd()), unshownAttribute), f.Sync()) })
+}
+
+// HasOnly reports whether a key is the only data key of the directory.
+func (d *Directory) HasOnly(key Key) bool {
+	if len(d.slots) != 1 {
+		return false
+	}
+	secret, ok := d.slots[0].unwrap(key)
+	return ok && d.isOpenedBy(secret)
+}
+
+// EraseJournal overwrites the journal of ext4, which still has the slots of former keys after ChangeKey. Writes to the file system wait
+// meanwhile. It needs root and Linux 5.14.
+func (d *Directory) EraseJournal() error { return d.use(eraseJournal) }
 
 // ChangeKey makes a key the only data key of the directory. publish stores the key where the next start looks for it. It runs while the
 // old key and the new one both open the directory (I4).
@@ -168,7 +192,7 @@ func Unlock(ctx context.Context, dir string, from Source) error {
 	}
 	key, err := from.Read(ctx)
 	if err != nil {
-		return err
+		return scstore.Hint(err, "%s", hintRecover)
 	}
 	secret, err := d.Open(key)
 	if err != nil {

@@ -1,6 +1,7 @@
 package encryption
 
 import (
+	"bytes"
 	"context"
 	"encoding/hex"
 	"errors"
@@ -25,7 +26,8 @@ func noError(t *testing.T, err error) {
 
 // newDisk mounts an ext4 that can encrypt. After remount the kernel has none of its keys. Only root can do this.
 func newDisk(t *testing.T) (mountPoint string, remount func()) {
-	file, mountPoint := filepath.Join(t.TempDir(), "fs"), t.TempDir()
+	mountPoint = t.TempDir()
+	file := mountPoint + ".raw"
 	script := func(text string) {
 		if said, err := exec.CommandContext(context.Background(), "sh", "-ec", text, file, mountPoint).CombinedOutput(); err != nil {
 			t.Fatalf("%s: %v: %s", text, err, said)
@@ -105,6 +107,36 @@ func TestChangeKey_LeavesAKeyThatOpensAtEveryMoment(t *testing.T) {
 	noError(t, change(published))
 	if opens(t, disk, old) || !opens(t, disk, next) || !opens(t, disk, Key(secret.RecoveryKey())) {
 		t.Error("after the change, the new key and the recovery key are not the only ones")
+	}
+}
+
+func TestEraseJournal_LeavesNoSlotOfAFormerKeyOnTheDisk(t *testing.T) {
+	disk, remount := newDisk(t)
+	secret, err := Create(disk, Key("the key that has leaked"), published)
+	noError(t, err)
+	d, err := Find(disk)
+	noError(t, err)
+	former := d.slots[0]
+	onDisk := func() bool {
+		remount()
+		raw, err := os.ReadFile(disk + ".raw")
+		noError(t, err)
+		return bytes.Contains(raw, former[:])
+	}
+	noError(t, d.ChangeKey(secret, Key("the key that follows it"), published))
+	if !onDisk() {
+		t.Log("this kernel has left no copy in the journal")
+	}
+	noError(t, d.EraseJournal())
+	if onDisk() {
+		t.Error("the former key still opens the disk")
+	}
+}
+
+func TestSource_ACommandWithoutOutputMayWorkNextTime(t *testing.T) {
+	_, err := Source{Command: "{ echo no route to the vault >&2; false; } | cat"}.Read(t.Context())
+	if !errors.Is(err, scstore.ErrUnreachable) || !strings.Contains(err.Error(), "no route to the vault") {
+		t.Errorf("got %v", err)
 	}
 }
 

@@ -90,3 +90,12 @@ func lacksKey(dir *os.File, id keyID) bool {
 	copy(argument.Key_spec.U[:], id[:])
 	return ioctl(dir, unix.FS_IOC_GET_ENCRYPTION_KEY_STATUS, &argument) == nil && argument.Status != unix.FSCRYPT_KEY_STATUS_PRESENT
 }
+
+// eraseJournal writes the journal of an ext4 to its final places, and fills it with zeros.
+func eraseJournal(dir *os.File) error {
+	const ext4Checkpoint, zeroOut = 0x4004662b, 2 // EXT4_IOC_CHECKPOINT and its flag, from linux/ext4.h
+	if err := ioctl(dir, ext4Checkpoint, new(uint32(zeroOut))); err != nil {
+		return fmt.Errorf("erase the journal of the file system: %w", err)
+	}
+	return nil
+}

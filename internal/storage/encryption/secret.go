@@ -55,9 +55,6 @@ func (s Secret) RecoveryKey() string {
 	return strings.Join(words, "-")
 }
 
-// IsIn reports whether a key is a text with this secret's recovery key.
-func (s Secret) IsIn(key Key) bool { return slices.Contains(findRecoveryKeys(key), s) }
-
 // findRecoveryKeys returns the secrets of all recovery keys in the content of a file.
 func findRecoveryKeys(content []byte) (found []Secret) {
 	text, err := userinput.Text(content)
@@ -123,6 +120,9 @@ type Key []byte
 func (k Key) trimmed() []byte {
 	return bytes.Trim(bytes.TrimPrefix(k, []byte("\xef\xbb\xbf")), " \t\r\n")
 }
+
+// Equal reports whether two keys open the same slots.
+func (k Key) Equal(other Key) bool { return bytes.Equal(k.trimmed(), other.trimmed()) }
 
 // String hides the key from logs and messages.
 func (Key) String() string { return "(hidden)" }

@@ -44,7 +44,16 @@ func (s Source) String() string {
 }
 
 // Read fetches the key. Errors: ErrNotFound, ErrInvalid; ErrUnreachable if the command fails, which may pass.
-func (s Source) Read(ctx context.Context) (key Key, err error) {
+func (s Source) Read(ctx context.Context) (Key, error) { return s.read(ctx, func(*exec.Cmd) {}) }
+
+// ReadAsService is Read with the working directory and the environment that systemd gives a service.
+func (s Source) ReadAsService(ctx context.Context) (Key, error) {
+	return s.read(ctx, func(cmd *exec.Cmd) {
+		cmd.Dir, cmd.Env = "/", []string{"PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"}
+	})
+}
+
+func (s Source) read(ctx context.Context, prepare func(*exec.Cmd)) (key Key, err error) {
 	switch {
 	case s.File != "" && s.Command != "":
 		return nil, scstore.Hint(fmt.Errorf("the data key has both a file and a command: %w", scstore.ErrInvalid),
@@ -52,19 +61,19 @@ func (s Source) Read(ctx context.Context) (key Key, err error) {
 	case s.File != "":
 		key, err = userinput.File(s.File, MaxKeyBytes)
 	default:
-		key, err = s.run(ctx)
+		key, err = s.run(ctx, prepare)
 	}
 	if err != nil {
-		return nil, scstore.Hint(fmt.Errorf("get the data key: %w", err), "%s", hintRecover)
+		return nil, fmt.Errorf("get the data key: %w", err)
 	}
 	if n := len(key.trimmed()); n < MinKeyBytes {
 		err := fmt.Errorf("the data key from %s has %d bytes, want at least %d: %w", s, n, MinKeyBytes, scstore.ErrInvalid)
-		return nil, scstore.Hint(err, "a new host needs a random key, such as the output of openssl rand -hex 32")
+		return nil, scstore.Hint(err, "openssl rand -hex 32 makes a new key")
 	}
 	return key, nil
 }
 
-func (s Source) run(ctx context.Context) (Key, error) {
+func (s Source) run(ctx context.Context, prepare func(*exec.Cmd)) (Key, error) {
 	ctx, cancel := context.WithTimeoutCause(ctx, CommandTimeout, fmt.Errorf("no key within %v", CommandTimeout))
 	defer cancel()
 	printed, complaint := &capped{limit: MaxKeyBytes + 1}, &capped{limit: maxComplaintBytes}
@@ -73,7 +82,11 @@ func (s Source) run(ctx context.Context) (Key, error) {
 	cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	cmd.Cancel = func() error { return syscall.Kill(-cmd.Process.Pid, syscall.SIGKILL) }
 	cmd.WaitDelay = time.Second // An agent that the command has started may keep its output open.
+	prepare(cmd)
 	err := cmd.Run()
+	if n := len(Key(printed.kept.Bytes()).trimmed()); err == nil && n < MinKeyBytes { // A pipe hides the failure of its first program.
+		err = fmt.Errorf("%d bytes of output, want at least %d", n, MinKeyBytes)
+	}
 	switch {
 	case ctx.Err() != nil:
 		return nil, fmt.Errorf("%s: %w: %w", s, context.Cause(ctx), scstore.ErrUnreachable)

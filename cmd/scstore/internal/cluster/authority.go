@@ -30,6 +30,9 @@ finishes the same replacement.`,
 		Args: cli.NoArgs,
 		RunE: e.Calling(func(cmd *cobra.Command, c *api.Client, _ []string) error {
 			r, err := c.ReplaceAuthority(cmd.Context(), req)
+			if cmd.Context().Err() != nil && !req.DryRun {
+				e.Message("the hosts may use the new authority already: repeat the command to finish, and to get its fingerprint")
+			}
 			if err != nil {
 				return err
 			}
@@ -68,7 +71,8 @@ func tellReplacement(e *cli.Env, r api.AuthorityReplacement) {
 // tellSecrets says what the disk of a removed host can still open.
 func tellSecrets(e *cli.Env, r api.HostRemoval) {
 	switch r.Encryption {
-	case "": // The host that has answered runs an earlier release.
+	case "":
+		e.Message("warning: the host that has answered runs an earlier release, which cannot list the secrets on the removed host's disk")
 		return
 	case api.EncryptionFscrypt, api.EncryptionDevice:
 		e.Message("its data directory is encrypted (%s), so its disk reveals nothing unless the key is on it, or was exposed too",

@@ -53,9 +53,11 @@ accepted in the meantime are kept as branches of their volumes.`,
 			if dryRun {
 				e.Message("dry run: nothing was changed; to recover, repeat the command with --majority-is-lost instead")
 			} else {
-				e.Message("recovered; start this host (%s), create a token for each remaining host (scstore host token --site SITE), "+
-					"and join it with %s",
+				e.Message("recovered; start this host (%s, with any data key), create a token for each remaining host "+
+					"(scstore host token --site SITE), and join it with %s",
 					shell.Host().Start(dir), shell.Host().Join())
+				e.Message("then remove the lost hosts, and any that were removed while this one was away, " +
+					"and run scstore cluster replace-authority")
 			}
 			return e.Print(r, func(w io.Writer) { printRecovery(w, r) })
 		},

@@ -21,7 +21,8 @@ import (
 // imported imports a file like the command does, and returns the bytes that the host would
 // get.
 func imported(ctx context.Context, stdin io.Reader, file string, o Options) ([]byte, error) {
-	e := &cli.Env{Stdin: stdin, Stdout: cli.NewOutput(io.Discard), Stderr: io.Discard, Quiet: true}
+	e := &cli.Env{Getenv: func(string) string { return "" }, Stdin: stdin, Stdout: cli.NewOutput(io.Discard), Stderr: io.Discard,
+		Quiet: true}
 	if err := checkFormat(o.Format); err != nil {
 		return nil, err
 	}

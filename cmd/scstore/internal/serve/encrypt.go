@@ -4,12 +4,12 @@ import (
 	"cmp"
 	"context"
 	"crypto/rand"
+	"errors"
 	"fmt"
 	"io"
 	"os"
 	"path/filepath"
 	"slices"
-	"strings"
 
 	"scstore"
 	"scstore/cmd/scstore/internal/cli"
@@ -35,8 +35,8 @@ type keying struct {
 	sealed []byte // the content of a new credential
 }
 
-// run leaves the directory encrypted and unlocked, and returns the source of its key. It returns the recovery key until a setup of
-// this directory has succeeded.
+// run leaves the directory encrypted and unlocked, and returns the source of its key. It returns the recovery key until that
+// has been shown.
 func (x *encrypter) run(ctx context.Context) (source encryption.Source, recoveryKey string, err error) {
 	dir, err := encryption.Find(x.o.Dir)
 	if err != nil {
@@ -49,7 +49,7 @@ func (x *encrypter) run(ctx context.Context) (source encryption.Source, recovery
 	if err != nil {
 		return source, "", err
 	}
-	secret, typed, err := x.open(ctx, dir, next.key)
+	secret, err := x.open(ctx, dir, next.key)
 	if err != nil {
 		return source, "", err
 	}
@@ -59,14 +59,37 @@ func (x *encrypter) run(ctx context.Context) (source encryption.Source, recovery
 	if err := x.checkClaim(); err != nil {
 		return source, "", err
 	}
+	if dir.HasOnly(next.key) {
+		err = x.publish(next)
+	} else {
+		err = x.change(ctx, dir, secret, next)
+	}
+	if dir.Unshown {
+		recoveryKey = secret.RecoveryKey()
+	}
+	return next.source, recoveryKey, err
+}
+
+// change says at once that the key has changed, because the rest of setup can still fail.
+func (x *encrypter) change(ctx context.Context, dir *encryption.Directory, secret encryption.Secret, next keying) error {
 	if err := dir.ChangeKey(secret, next.key, func() error { return x.publish(next) }); err != nil {
-		return source, "", err
+		return err
+	}
+	x.e.Message("the data key was changed: from now on, only the new one and the recovery key start this host")
+	if err := dir.EraseJournal(); err != nil {
+		x.e.Message("warning: until the disk's journal is overwritten, an expert can still open it with the former key (%v)", err)
 	}
 	x.explain(ctx, next.source)
-	if typed || secret.IsIn(next.key) || host.ClaimOf(x.conf.path).Names(x.o.Dir) {
-		return next.source, "", nil
+	return nil
+}
+
+// markShown records that the recovery key was printed.
+func markShown(dataDir string) error {
+	dir, err := encryption.Find(dataDir)
+	if err != nil {
+		return err
 	}
-	return next.source, secret.RecoveryKey(), nil
+	return dir.MarkShown()
 }
 
 // create plans first: a refusal leaves the directory and the settings as they were.
@@ -75,6 +98,9 @@ func (x *encrypter) create(ctx context.Context) (source encryption.Source, recov
 		return source, "", err
 	}
 	if err := encryption.CheckCreate(x.o.Dir); err != nil {
+		if missing := x.conf.checkClaim(x.o.Dir); missing != nil && errors.Is(err, scstore.ErrInvalid) { // This may be the wrong disk.
+			err = fmt.Errorf("%w; and it cannot join as a new host: %s", missing, err.Error())
+		}
 		return source, "", err
 	}
 	next, err := x.nextKeying(ctx, false) // A credential that is there may still open another disk.
@@ -109,46 +135,19 @@ func (x *encrypter) nextKeying(ctx context.Context, renew bool) (k keying, err e
 		}
 		return k, err
 	}
-	if k.source.File, err = x.checkKeyFile(k.source.File); err != nil {
-		return k, err
+	if k.source.File != "" {
+		if k.source.File, err = filepath.Abs(k.source.File); err != nil {
+			return k, err
+		}
 	}
-	k.key, err = k.source.Read(ctx)
+	k.key, err = x.readLasting(ctx, k.source)
 	return k, err
 }
 
-// checkKeyFile returns the path under which a service finds a file. Errors: ErrInvalid.
-func (x *encrypter) checkKeyFile(file string) (string, error) {
-	if file == "" {
-		return "", nil
-	}
-	file, err := filepath.Abs(file)
-	if err != nil {
-		return "", err
-	}
-	if info, err := os.Stat(file); err == nil && !info.Mode().IsRegular() {
-		return "", scstore.Hint(fmt.Errorf("%q is no regular file, so a later start could not read the key: %w", file, scstore.ErrInvalid),
-			"save the key in a file, or use --data-key-command")
-	}
-	if isInside(file, x.o.Dir) {
-		return "", scstore.Hint(fmt.Errorf("the key %q lies in the data directory that it is to open: %w", file, scstore.ErrInvalid),
-			"keep the key on another disk")
-	}
-	return file, nil
-}
-
-func isInside(path, dir string) bool {
-	path, _ = filepath.EvalSymlinks(path) // What does not exist lies nowhere.
-	dir, err := filepath.EvalSymlinks(dir)
-	if err == nil {
-		dir, err = filepath.Abs(dir)
-	}
-	return err == nil && strings.HasPrefix(path, dir+"/")
-}
-
 // open tries the next key, then those that earlier starts have used, and then asks for the recovery key.
-func (x *encrypter) open(ctx context.Context, dir *encryption.Directory, next encryption.Key) (s encryption.Secret, typed bool, err error) {
+func (x *encrypter) open(ctx context.Context, dir *encryption.Directory, next encryption.Key) (s encryption.Secret, err error) {
 	if s, err := dir.Open(next); err == nil {
-		return s, false, nil
+		return s, nil
 	}
 	for _, source := range slices.Compact([]encryption.Source{x.o.DataKey, credentialOf(x.conf.path).source()}) {
 		if !source.IsSet() {
@@ -156,19 +155,19 @@ func (x *encrypter) open(ctx context.Context, dir *encryption.Directory, next en
 		}
 		if key, err := source.Read(ctx); err == nil {
 			if s, err := dir.Open(key); err == nil {
-				return s, false, nil
+				return s, nil
 			}
 		}
 	}
 	key, err := x.askRecoveryKey()
 	if err != nil {
-		return s, false, err
+		return s, err
 	}
 	if s, err = dir.Open(key); err != nil {
 		err = scstore.Hint(err, "repeat the command, and enter the recovery key that setup has printed, or pass it on standard input; "+
 			"nothing was changed")
 	}
-	return s, true, err
+	return s, err
 }
 
 func (x *encrypter) askRecoveryKey() (encryption.Key, error) {

@@ -2,6 +2,7 @@ package serve
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"log/slog"
@@ -17,7 +18,9 @@ import (
 	"scstore/cmd/scstore/internal/cli"
 	"scstore/internal/api"
 	"scstore/internal/base/shell"
+	"scstore/internal/base/userinput"
 	"scstore/internal/host"
+	"scstore/internal/storage/encryption"
 )
 
 // reloadable are the keys that a running host can follow.
@@ -39,6 +42,8 @@ type runningConfig struct {
 	mu sync.Mutex
 	*config
 	o host.Options // in force
+
+	workingKey keyState
 }
 
 // proposal is what the file says now.
@@ -91,9 +96,25 @@ func (r *runningConfig) propose() (p proposal, err error) {
 // keyCheckTimeout is how long a status waits for a new data-key-command.
 const keyCheckTimeout = 3 * time.Second
 
-// checkDataKey tries a source of the key that is new in the file, until it has worked once. Precondition: mu is held.
+// keyState tells whether a source of the data key may deliver something else than before.
+type keyState struct {
+	source encryption.Source
+	digest [sha256.Size]byte // of its file or credential
+}
+
+func (c *config) keyStateOf(source encryption.Source) keyState {
+	file := source.File
+	if own := credentialOf(c.path); source == own.source() {
+		file = string(own)
+	}
+	content, _ := userinput.File(file, encryption.MaxKeyBytes) // A file that is gone is a change too.
+	return keyState{source, sha256.Sum256(content)}
+}
+
+// checkDataKey tries the source of the key if it has changed since it last worked. Precondition: mu is held.
 func (r *runningConfig) checkDataKey(next host.Options) error {
-	if next.DataKey == r.o.DataKey {
+	state := r.keyStateOf(next.DataKey)
+	if state == r.workingKey || !next.DataKey.IsSet() && !r.o.DataKey.IsSet() {
 		return nil
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), keyCheckTimeout)
@@ -101,7 +122,7 @@ func (r *runningConfig) checkDataKey(next host.Options) error {
 	if err := host.Unlock(ctx, next); err != nil {
 		return err
 	}
-	r.o.DataKey = next.DataKey
+	r.workingKey = state
 	return nil
 }
 

@@ -273,7 +273,7 @@ func serve(ctx context.Context, e *cli.Env, o host.Options, conf *config) error 
 	if err := unlockToServe(ctx, o); err != nil {
 		return err
 	}
-	running := &runningConfig{config: conf, e: e, o: o}
+	running := &runningConfig{config: conf, e: e, o: o, workingKey: conf.keyStateOf(o.DataKey)}
 	o.Settings, o.MountKeeper = running.findings, []string{os.Args[0], keepMount}
 	starting := ctx
 	ctx, release := untilRestart(ctx)

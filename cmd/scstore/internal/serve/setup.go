@@ -69,7 +69,7 @@ type setupResult struct {
 	Password string `json:"password,omitempty"`
 	Started  bool   `json:"started"`
 
-	RecoveryKey string `json:"recovery_key,omitempty"` // of a data directory that was encrypted just now
+	RecoveryKey string `json:"recovery_key,omitempty"` // of an encrypted data directory, until it has been shown
 }
 
 // NewSetup returns the command "scstore setup".
@@ -190,10 +190,6 @@ func setUp(ctx context.Context, e *cli.Env, file string, a answers, start bool) 
 		e.Message("preparing %s", o.Dir)
 		result, err = prepareHost(ctx, e, o, conf)
 	}
-	if err != nil && recoveryKey != "" { // The directory stays encrypted, and the user may finish the work with serve.
-		only := setupResult{RecoveryKey: recoveryKey}
-		return errors.Join(err, e.Print(only, only.printRecoveryKey))
-	}
 	if err != nil {
 		return err
 	}
@@ -206,7 +202,11 @@ func setUp(ctx context.Context, e *cli.Env, file string, a answers, start bool) 
 		err = startService(ctx)
 	}
 	result.Started = running || start && err == nil
-	return errors.Join(err, printSetup(e, result, file)) // the password exists, also if the start has failed
+	printErr := printSetup(e, result, file) // the password exists, also if the start has failed
+	if printErr == nil && recoveryKey != "" {
+		printErr = markShown(o.Dir)
+	}
+	return errors.Join(err, printErr)
 }
 
 func writeIfMissing(file, content string) error {
