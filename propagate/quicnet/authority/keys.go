@@ -26,7 +26,6 @@ type Keys struct {
 	mu        sync.RWMutex // guards everything below; held during file I/O, which happens at most every few days
 	authority *Authority
 	key       *ecdsa.PrivateKey
-	lineage   []*x509.Certificate // the successions that lead to key, the newest first
 	host      *tls.Certificate
 }
 
@@ -221,8 +220,7 @@ func load(dir string) (k *Keys, unfinished bool, err error) {
 	if err != nil {
 		return nil, false, err
 	}
-	k.lineage = successions(KeyOf(leaf), stored)
-	k.host = chain(k.authority, k.key, leaf, k.lineage)
+	k.host = chain(k.authority, k.key, leaf, stored)
 	return k, unfinished, nil
 }
 
@@ -239,10 +237,10 @@ func leafFor(key *ecdsa.PrivateKey, der []byte) (*x509.Certificate, error) {
 }
 
 // chain returns what a host shows in TLS: its certificate, the authority's, which a joining host compares with its token, and the
-// successions of its keys.
+// successions that lead to its key.
 func chain(a *Authority, key *ecdsa.PrivateKey, leaf *x509.Certificate, lineage []*x509.Certificate) *tls.Certificate {
 	certs := [][]byte{leaf.Raw, a.Certificate()}
-	for _, succession := range lineage {
+	for _, succession := range successions(KeyOf(leaf), lineage) {
 		certs = append(certs, succession.Raw)
 	}
 	return &tls.Certificate{Certificate: certs, PrivateKey: key, Leaf: leaf}

@@ -7,6 +7,7 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"scstore"
@@ -85,22 +86,23 @@ func (r *Renewal) CompleteUnder(a *Authority, der []byte, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	k.authority, k.key, k.lineage = a, r.key, successions(KeyOf(leaf), lineage)
-	k.host = chain(a, r.key, leaf, k.lineage)
+	k.authority, k.key, k.host = a, r.key, chain(a, r.key, leaf, lineage)
 	return nil
 }
 
 // extendLineage stores the successions that lead to the host's next key, and returns them. They include all that lead to the
 // present key, which stays in force if a crash follows. mu is held.
 func (k *Keys) extendLineage(next KeyID, now time.Time) ([]*x509.Certificate, error) {
-	if next == KeyOf(k.host.Leaf) {
-		return k.lineage, nil
+	const leafAndAuthority = 2
+	present, err := x509.ParseCertificates(slices.Concat(k.host.Certificate[leafAndAuthority:]...))
+	if err != nil || next == KeyOf(k.host.Leaf) {
+		return present, err
 	}
 	succession, err := newSuccession(k.key, next, now)
 	if err != nil {
 		return nil, err
 	}
-	lineage := append([]*x509.Certificate{succession}, k.lineage...)
+	lineage := append([]*x509.Certificate{succession}, present...)
 	return lineage, k.folder.saveLineage(lineage)
 }
 
