@@ -110,8 +110,8 @@ func (n *Net) NextAuthority() (*authority.Authority, error) {
 	return n.o.Keys.Successor(n.clocks.now())
 }
 
-// AdoptAuthority makes this host give up its authority for another one, and renews its certificate under that. Peers accept the
-// host before and after only if they list its key.
+// AdoptAuthority replaces this host's certificate authority, and gets a certificate from the new one. Peers that use another authority
+// accept the host only if they list its key.
 //
 // Durability and errors: as RenewCertificate.
 func (n *Net) AdoptAuthority(ctx context.Context, next *authority.Authority) error {

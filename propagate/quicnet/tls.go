@@ -87,7 +87,7 @@ func (n *Net) clientTLS(disk scstore.StoreID) *tls.Config {
 	return config
 }
 
-// credential is what a peer has shown in a handshake.
+// credential holds the certificate that a peer has presented in a TLS handshake, its identity, and the standing of its key.
 type credential struct {
 	authority.Identity
 	cert     *x509.Certificate

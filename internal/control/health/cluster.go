@@ -58,7 +58,7 @@ func hostState(s meta.HostState) string {
 	return "unknown"
 }
 
-// EncryptionOf returns what a host has recorded about its data directory.
+// EncryptionOf returns the kind of encryption that a host has recorded for its data directory.
 func EncryptionOf(h meta.Host) api.Encryption {
 	l, _ := listing.Of(h)
 	switch {

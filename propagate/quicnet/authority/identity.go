@@ -15,7 +15,7 @@ const MaxHostBytes = 64
 // identityScheme begins the URI of an identity and of an authority.
 const identityScheme = "scstore"
 
-// Identity is the content of a host's certificate, and the only proof of who a peer is.
+// Identity is the content of a host's certificate, and names a peer.
 type Identity struct {
 	Cluster scstore.ClusterID
 	Disk    scstore.StoreID // identifies the host's disk; a new disk is a new identity

@@ -13,8 +13,8 @@ import (
 // MaxPredecessors is how many of its earlier keys a host proves to have had.
 const MaxPredecessors = 3
 
-// successorPrefix begins the common name of a succession: a certificate with which a key that a host gives up signs itself, and
-// names the key that follows it. Successions let a host be recognized by peers that know only one of its earlier keys.
+// successorPrefix begins the common name of a succession. A succession is a self-signed certificate of a host's previous key that names
+// the next key. It lets peers that know only the previous key authenticate the host.
 const successorPrefix = "succeeded by "
 
 // KeyID is the SHA-256 digest of a public key. RequestID returns the same for a request.

@@ -36,7 +36,7 @@ func defineDataKey(f *pflag.FlagSet, source *encryption.Source) {
 	f.StringVar(&source.Command, dataKeyCommand, "", "shell command that prints the key of the encrypted data directory")
 }
 
-// keyRetryPause keeps the starts of a service below the rate at which systemd gives up on it.
+// keyRetryPause delays a failed start, so that the service stays below systemd's start rate limit and is restarted indefinitely.
 const keyRetryPause = 3 * time.Second
 
 // unlockToServe unlocks the data directory, and keeps the temporary files of this process and its children in it. If the command
