@@ -125,6 +125,12 @@ func TestRelease_TheAuthorityIsReplacedAfterTheLastUpgrade(t *testing.T) {
 	if _, err := toolError(t, current, "--host", address+"#"+certificate, "volume", "ls"); err == nil {
 		t.Error("a certificate of the former authority is accepted")
 	}
+	token := strings.TrimSpace(run(t, c.hosts["b2"], "host", "token", "--site", "b"))
+	said, err := toolError(t, old, "serve", "--dir", c.folder("b3"), "--name", "b3", "--listen", "127.0.0.1:17413", "--join", token)
+	hosts := run(t, c.hosts["b2"], "host", "ls")
+	if !strings.Contains(fmt.Sprint(said, err), "upgrade this host") || strings.Contains(hosts, "b3") {
+		t.Errorf("a host of the earlier release is not refused before it becomes a member: %s %v\n%s", said, err, hosts)
+	}
 
 	for host, s := range c.hosts {
 		check(t, s.Stop())

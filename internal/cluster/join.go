@@ -34,6 +34,8 @@ type ask struct {
 	// complete.
 	Port    string `json:"port,omitempty"`
 	Witness bool   `json:"witness,omitempty"`
+	// Level is the highest feature level that the host knows. Releases up to 0.5 send none.
+	Level meta.Level `json:"level,omitempty"`
 }
 
 // membership is the reply, in JSON.
@@ -103,7 +105,7 @@ func (c *Cluster) join(
 ) (*authority.Keys, error) {
 	old := c.file.Get()
 	host := cmp.Or(c.o.Host, old.Host, machineName())
-	a := ask{Format: joinFormat, Site: cmp.Or(c.o.Site, old.Site), Witness: c.o.Witness || old.Witness}
+	a := ask{Format: joinFormat, Site: cmp.Or(c.o.Site, old.Site), Witness: c.o.Witness || old.Witness, Level: meta.MaxLevel}
 	var fixed bool
 	if a.Addresses, fixed = c.findable(listen, conn.LocalAddr(), &old, token.Addresses); anyHost(listen) && !fixed {
 		_, a.Port, _ = net.SplitHostPort(conn.LocalAddr().String())
@@ -272,6 +274,8 @@ func (c *Cluster) checkJoin(
 	switch {
 	case token.UsedBy != "" && token.UsedBy != disk:
 		return "", known, false, meta.Result{Code: meta.CodeTokenUsed}.Err()
+	case c.highestLevel() > cmp.Or(a.Level, meta.LevelTies):
+		return "", known, false, fmt.Errorf("the cluster uses newer features, so upgrade this host first: %w", scstore.ErrVersion)
 	case isKnown && known.State == meta.HostRemoved:
 		return "", known, false, meta.Result{Code: meta.CodeDiskRemoved}.Err()
 	case a.Site != "" && a.Site != token.Site:
@@ -287,6 +291,15 @@ func (c *Cluster) checkJoin(
 		err = c.permitMember(ctx, len(v.Members[meta.GroupNamespace]))
 	}
 	return token.Site, known, isKnown && token.UsedBy == "", err
+}
+
+// highestLevel returns the highest feature level of the groups that this host follows. A host that does not know it would halt while it
+// catches up.
+func (c *Cluster) highestLevel() (level meta.Level) {
+	for _, g := range groups.All() {
+		_ = c.View(g, func(s *meta.State) { level = max(level, s.Level()) }) // The joining host's own replica checks the level too.
+	}
+	return level
 }
 
 // permitMember lets a cluster with this many hosts take one more. Errors: ErrDenied if it is full; those of Raise.
