@@ -25,6 +25,7 @@ type Status struct {
 	Hosts       []HostStatus  // by name
 	Groups      []GroupStatus // by number
 	Notice      string        // another cluster searches for one of its hosts here
+	Authority   error         // why this host does not use the cluster's certificate authority yet, or lacks its key
 }
 
 // HostStatus describes a host as known to this one.
@@ -62,7 +63,7 @@ func (c *Cluster) Status() Status {
 	p, v := c.file.Get(), c.view.Load()
 	s := Status{
 		Cluster: meta.ClusterID(p.Cluster), Incarnation: p.Incarnation, Disk: c.disk, Host: p.Host, Site: p.Site, Boot: p.Boot.N,
-		Listen: c.Addr(), Sites: v.Sites,
+		Listen: c.Addr(), Sites: v.Sites, Authority: c.trust.Problem(),
 	}
 	c.mu.Lock()
 	s.Notice = c.notice

@@ -12,6 +12,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/internal/base/retry"
 	"scstore/internal/cluster/listing"
 	"scstore/internal/cluster/trust"
 	"scstore/propagate/quicnet"
@@ -226,5 +227,34 @@ func TestReplaceAuthority_BeginsAnewIfAHolderOfTheNewKeyIsRemoved(t *testing.T) 
 		if removal, err = a.c.RemoveHost(t.Context(), c.name(), true); err != nil || removal.ExposesAuthority {
 			t.Errorf("the same removal afterwards: %+v, %v", removal, err)
 		}
+	})
+}
+
+func TestReplaceAuthority_AKeyThatIsLostWithItsMakerIsReportedAndReplaced(t *testing.T) {
+	inWorld(t, func(t *testing.T, w *world) {
+		a, b, c := w.three()
+		w.eventually("the listing of the maker", func() bool { return listing.MayHoldAuthority(a.c.view.Load().Hosts[c.id()]) })
+		lost, err := c.c.net.NextAuthority()
+		if err != nil {
+			t.Fatal(err)
+		}
+		ctx := retry.Begin(within(t, 5*time.Minute), 0, nil)
+		if _, err := a.c.Raise(ctx, meta.GroupNamespace, meta.LevelAuthority); err != nil {
+			t.Fatal(err)
+		}
+		w.stop(c)
+		replace := meta.ReplaceAuthority{Certificate: string(lost.Certificate())}
+		if _, err := a.c.client.ProposeRetrying(ctx, meta.GroupNamespace, replace); err != nil {
+			t.Fatal(err)
+		}
+		w.eventually("the problem", func() bool { return a.c.Status().Authority != nil && b.c.Status().Authority != nil })
+		if _, err := a.c.RemoveHost(within(t, 5*time.Minute), c.name(), false); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := a.c.ReplaceAuthority(within(t, 5*time.Minute), false, func([]trust.Laggard) {}); err != nil {
+			t.Fatal(err)
+		}
+		w.eventually("the end of the problem", func() bool { return a.c.Status().Authority == nil && b.c.Status().Authority == nil })
+		w.active(w.join(b, "c"))
 	})
 }

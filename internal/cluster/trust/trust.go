@@ -109,6 +109,13 @@ func (m *Manager) Step(ctx context.Context) error {
 	return err
 }
 
+// Problem returns why the last Step has failed, or nil.
+func (m *Manager) Problem() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.problem
+}
+
 func (m *Manager) uses(a meta.Authority) bool {
 	return a.Certificate == "" || a.Certificate == string(m.o.Keys.Authority().Certificate())
 }
@@ -181,10 +188,8 @@ type report struct {
 
 func (m *Manager) report() report {
 	r := report{Known: m.o.View.Load().Known(), Authority: m.o.Keys.Authority().Fingerprint().String(), LacksKey: m.lacksKey()}
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	if m.problem != nil {
-		r.Problem = m.problem.Error()
+	if err := m.Problem(); err != nil {
+		r.Problem = err.Error()
 	}
 	return r
 }

@@ -58,6 +58,9 @@ func (h *Health) groupProblems(st cluster.Status) (list []problem.Problem) {
 	if err := h.o.Cluster.Failure(); err != nil {
 		list = append(list, problem.MustLeave.OfHost(st.Host, "cluster", problem.Values{"error": err.Error()}))
 	}
+	if st.Authority != nil {
+		list = append(list, problem.AuthorityMissing.OfHost(st.Host, "cluster", problem.Values{"error": st.Authority.Error()}))
+	}
 	lost := h.o.Losses.See(st.Groups, time.Now())
 	var without []time.Time
 	for _, g := range st.Groups {

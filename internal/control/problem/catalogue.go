@@ -107,6 +107,13 @@ var (
 		Event:  "the mount at {dir} of host {host} hides files that are not in the store",
 		Remedy: "run scstore umount {operand}, move the files away, and mount again",
 	})
+	AuthorityMissing = declare(Kind{
+		Code: "authority-missing", Severity: api.SeverityWarning, Grace: retried, ExplainedBy: unreachable,
+		Text:  "this host cannot get the cluster's certificate authority: {error}",
+		Event: "host {host} cannot get the cluster's certificate authority",
+		Remedy: "start the voters that are down; if one is permanently lost, remove it with scstore host remove, " +
+			"and run scstore cluster replace-authority",
+	})
 )
 
 // unreachable are the kinds that keep hosts from working together.
