@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -45,8 +46,29 @@ func flushSteadily(t *testing.T, s *e2e.Sites, written *chain) (flushes *atomic.
 	}
 }
 
-// The guest is at site a, and its sync copy at b. The host at d is down all the time. The host that runs the command is killed at each
-// step, and so is the host with the copy.
+// markSteadily boots a guest at site a, which writes and flushes one mark after the other to a volume. The result stops it, and returns
+// what the guest has written.
+func markSteadily(t *testing.T, s *e2e.Sites, volume string) (stop func() (marks []byte)) {
+	t.Cleanup(func() { check(t, e2e.KillMachines(s.Folder("a"))) })
+	boot, err := shellFiles()
+	check(t, err)
+	at(t, s, "a", append([]string{"vm", "create", "marker", "--size", "1M", "--memory", "256M"}, boot...)...)
+	at(t, s, "a", "vm", "attach", "marker", volume)
+	guest := booted(t, s, "a", "marker", "vm", "start")
+	guest.do(`wait_for 'ls /dev/vdb'; (until [ -e /run/stop ]; do n=$((n + 1)); echo $n >>/run/marks; ` +
+		`dd if=/run/marks of=/dev/vdb conv=fsync 2>>/run/said || : >/run/failed; sleep 0.2; done; : >/run/ended) & true`)
+	return func() (marks []byte) {
+		guest.do(`: >/run/stop; wait_for 'ls /run/ended'; [ ! -e /run/failed ]`)
+		guest.say(`count echo @beat $(wc -l </run/marks).`)
+		for n := range guest.beats(func(int) bool { return true }).last {
+			marks = fmt.Appendln(marks, n+1)
+		}
+		return marks
+	}
+}
+
+// A guest and an NBD client are at site a, and their sync copies at b. The guest's volume inherits that placement. The host at d is down
+// during each replacement. The host that runs the command is killed at each step, and so is the host with the copies.
 //
 //test:slow
 func TestAuthority_IsReplacedUnderAGuestWithKillsAndAHostDown(t *testing.T) {
@@ -63,6 +85,9 @@ func TestAuthority_IsReplacedUnderAGuestWithKillsAndAHostDown(t *testing.T) {
 	flushes, stop := flushSteadily(t, s, written)
 	seen := map[string]bool{fingerprintAt(t, s, "a"): true}
 	at(t, s, "a", "placement", "set", "disk", "--replicas", "b", "--mode", "sync", "--degrade-after", "never")
+	at(t, s, "a", "volume", "create", "prod/marks", "--size", "2M")
+	at(t, s, "a", "placement", "set", "prod/", "--replicas", "b", "--mode", "sync", "--degrade-after", "never")
+	stopGuest := markSteadily(t, s, "prod/marks")
 
 	for _, kill := range []struct{ site, point string }{
 		{"c", "authority:created"}, {"c", "authority:adopting"}, {"c", "authority:staged"}, {"c", "authority:certified"},
@@ -93,7 +118,11 @@ func TestAuthority_IsReplacedUnderAGuestWithKillsAndAHostDown(t *testing.T) {
 		seen[fingerprint] = true
 	}
 	stop()
+	marks := stopGuest()
 	check(t, s.Kill("a"))
+	if copied := at(t, s, "b", "volume", "export", "prod/marks", "-"); len(marks) == 0 || !strings.HasPrefix(copied, string(marks)) {
+		t.Errorf("the guest has flushed %d bytes, but the copy has %q", len(marks), strings.TrimRight(copied, "\x00"))
+	}
 	promote(t, s, "disk", "b")
 	written.expect(t, s.Host("b").URL("disk"), written.acked, written.acked)
 }
