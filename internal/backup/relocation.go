@@ -46,7 +46,9 @@ func (r *relocation) compare(ctx context.Context, to *place) error {
 	all.SetLimit(seriesAtOnce)
 	for i, series := range slices.SortedFunc(maps.Keys(bySeries), compareSeries) {
 		backups := bySeries[series]
-		slices.SortFunc(backups, func(a, b archive.Backup) int { return cmp.Compare(a.ClockMs, b.ClockMs) })
+		slices.SortFunc(backups, func(a, b archive.Backup) int {
+			return cmp.Or(cmp.Compare(a.ClockMs, b.ClockMs), cmp.Compare(a.Object(), b.Object()))
+		})
 		all.Go(func() (err error) {
 			lacking[i], err = to.Expect(ctx, backups)
 			return err
