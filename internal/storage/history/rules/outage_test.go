@@ -74,8 +74,9 @@ func TestThin_RestoresEveryTimeAsCloselyAsPromised(t *testing.T) {
 		}
 		times := slices.DeleteFunc(slices.Clone(v.writes[1:]), func(atMs int64) bool { return v.nowMs-atMs >= v.keepMs })
 		for _, atMs := range times { // the worst moment of a state is its last
-			width := widthMs(v.nowMs - atMs)
-			if stale := v.staleMs(t, atMs-1); stale > width+width/3+Interval.Milliseconds() {
+			stale := v.staleMs(t, atMs-1)
+			width := widthMs(v.nowMs - atMs + stale) // The points that went were thinned out by their own age.
+			if stale > width+width/3+Interval.Milliseconds() {
 				t.Fatalf("seed %d: at the age of %d ms, the state is %d ms too old; periods have %d ms", seed, v.nowMs-atMs, stale, width)
 			}
 		}
