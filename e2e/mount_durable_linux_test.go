@@ -123,10 +123,12 @@ func cutPower(t testing.TB, disk string) {
 	check(t, root.Close())
 }
 
-// restorePower mounts such a file system again, after its host has ended.
+// restorePower mounts such a file system again, after its host has ended. A mount namespace that another test has created meanwhile
+// has a copy of the mount, which would keep the stopped file system alive. Removing the mount point ends those copies.
 func restorePower(t testing.TB, disk string) {
 	t.Helper()
-	tool(t, "sh", "-ec", `file=$(losetup -nO BACK-FILE "$(findmnt -no SOURCE "$0")"); umount "$0"; mount -o loop "$file" "$0"`, disk)
+	tool(t, "sh", "-ec", `file=$(losetup -nO BACK-FILE "$(findmnt -no SOURCE "$0")")
+umount "$0"; rmdir "$0"; mkdir "$0"; mount -o loop "$file" "$0"`, disk)
 }
 
 // All files share the log of the store, so each way needs a power loss of its own.
