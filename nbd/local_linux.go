@@ -14,8 +14,17 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// pollers has a token for each connection of the process that polls. They get at most half of the processors.
-var pollers = make(chan struct{}, runtime.GOMAXPROCS(0)/2)
+// pollers has a token for each connection of the process that polls.
+var pollers = make(chan struct{}, maxPollers(runtime.GOMAXPROCS(0), runtime.NumCPU()))
+
+// maxPollers returns half of the processors that the process may use. If it may use fewer than the machine has, it has a CPU limit. Go
+// rounds that up to two or more processors, so the last one does not count: polling would spend time that the requests then lack.
+func maxPollers(usable, present int) int {
+	if usable < present {
+		usable--
+	}
+	return usable / 2
+}
 
 // watchedSocket is a socket for which Go's network poller waits.
 type watchedSocket interface {

@@ -137,3 +137,11 @@ func TestCadence_PollsOnlyForQuickClientsAndOnFreeProcessors(t *testing.T) {
 		t.Error("it polls after the client has paused")
 	}
 }
+
+func TestMaxPollers_NoneOnOneProcessorOrUnderASmallLimit(t *testing.T) {
+	for _, c := range []struct{ usable, present, want int }{{1, 1, 0}, {2, 2, 1}, {16, 16, 8}, {2, 16, 0}, {4, 16, 1}} {
+		if got := maxPollers(c.usable, c.present); got != c.want {
+			t.Errorf("%d of %d processors: %d may poll, want %d", c.usable, c.present, got, c.want)
+		}
+	}
+}
