@@ -42,6 +42,10 @@ func getBuffer(n int) *buffer {
 	return &buffer{b: make([]byte, classBytes(class)+headerSlack), class: class}
 }
 
+// reply returns the space for a header and n bytes of data, which begin at a page.
+// Precondition: the buffer has headerSlack + n bytes.
+func (b *buffer) reply(head, n int) []byte { return b.b[headerSlack-head : headerSlack+n] }
+
 // release returns the buffer to its pool. The caller must not use it afterwards.
 func (b *buffer) release() {
 	free := b.free

@@ -21,7 +21,8 @@ import (
 const (
 	readBufferBytes = 256 << 10 // requests, and payload that is written directly from this buffer
 	outBufferBytes  = 256 << 10 // replies, and payload that is read directly into this buffer
-	maxInPlace      = 128 << 10 // larger payload does not use these buffers; larger READs are answered in pieces of this size
+	maxInPlace      = 128 << 10 // larger payload does not use these buffers
+	minLargeRead    = 128 << 10 // from this size on, the alignment of a reply saves more than sharing a system call does
 	alignment       = 64        // of addresses to which the kernel copies at full speed
 	socketBuffer    = 1 << 20   // requested from the kernel for unix sockets, which it does not tune itself
 

@@ -25,8 +25,7 @@ func deaf() map[string]func(handle uint64) []byte {
 	}
 	return map[string]func(handle uint64) []byte{
 		"reads in place":     request(0, tRead, 64*kib),
-		"long reads":         request(tDF, tRead, 2*mib),
-		"reads in pieces":    request(0, tRead, 2*mib),
+		"long reads":         request(0, tRead, 2*mib),
 		"reads that wait":    func(h uint64) []byte { return requestBytes(0, tRead, h, 4*mib, 64*kib) },
 		"flushes":            request(0, tFlush, 0),
 		"zeroes with FUA":    request(tFUA, tZero, 4096),

@@ -21,7 +21,7 @@ func (c *conn) readHeaderBytes() int {
 // read answers a READ (steps R1 and R6), in place if the device does not have to wait.
 func (c *conn) read(req request) error {
 	head, n := c.readHeaderBytes(), int(req.length)
-	if n > maxInPlace {
+	if n >= minLargeRead {
 		return c.readLarge(req)
 	}
 	if err := c.admit(head + n); err != nil {
@@ -38,17 +38,14 @@ func (c *conn) read(req request) error {
 		return c.handOff(job{req: req})
 	}
 	c.s.metrics.readBytes.Add(float64(n))
-	c.out = c.out[:at+c.frameRead(b, req, holes, true)]
+	c.out = c.out[:at+c.frameRead(b, req, holes)]
 	return nil
 }
 
-// readLarge answers a READ that does not fit the output buffer.
+// readLarge answers a large READ from a buffer of its own. It sends the data at once: each further piece would wake the client again.
 func (c *conn) readLarge(req request) error {
-	if c.framing != framingSimple && req.flags&CmdFlagDF == 0 {
-		return c.readPieces(req)
-	}
 	head, n := c.readHeaderBytes(), int(req.length)
-	buf, err := c.buffer(head + n)
+	buf, err := c.buffer(c.replyBytes(req))
 	if err != nil {
 		return err
 	}
@@ -56,7 +53,8 @@ func (c *conn) readLarge(req request) error {
 		buf.release()
 		return err
 	}
-	holes, ok, err := c.dev.ReadNowAt(buf.b[head:head+n], int64(req.offset), c.holes[:0])
+	b := buf.reply(head, n)
+	holes, ok, err := c.dev.ReadNowAt(b[head:], int64(req.offset), c.holes[:0])
 	c.holes = holes[:0]
 	if err != nil {
 		buf.release()
@@ -70,49 +68,23 @@ func (c *conn) readLarge(req request) error {
 		return err
 	}
 	c.s.metrics.readBytes.Add(float64(n))
-	return c.sock.send(buf.b[:c.frameRead(buf.b[:head+n], req, holes, true)])
+	return c.sendReply(b[:c.frameRead(b, req, holes)])
 }
 
-// readPieces answers a READ with chunks that fit the output buffer. Each is sent while it
-// is still in the processor's cache, and no large buffer is needed. If the device would
-// have to wait, a worker takes over the rest.
-func (c *conn) readPieces(req request) error {
-	head := c.readHeaderBytes()
-	for {
-		n := min(int(req.length), maxInPlace)
-		if err := c.admit(head + n); err != nil {
-			return err
-		}
-		at := len(c.out)
-		b := c.out[at : at+head+n]
-		holes, ok, err := c.dev.ReadNowAt(b[head:], int64(req.offset), c.holes[:0])
-		c.holes = holes[:0]
-		switch {
-		case err != nil:
-			return c.refused(req, err)
-		case !ok:
-			// The worker sends the final chunk, which must come after all others.
-			if err := c.flushOut(); err != nil {
-				return err
-			}
-			return c.handOff(job{req: req})
-		}
-		c.s.metrics.readBytes.Add(float64(n))
-		isLast := n == int(req.length)
-		c.out = c.out[:at+c.frameRead(b, req, holes, isLast)]
-		if isLast {
-			return nil
-		}
-		req.offset += uint64(n)
-		req.length -= uint64(n)
+// sendReply sends a reply that is not in the output buffer. The header of a large one gets a system call of its own. Then the data
+// are aligned to pages in the socket's buffers too, where they are copied twice, and the client wakes up while they are sent.
+func (c *conn) sendReply(reply []byte) error {
+	if len(reply) < minLargeRead {
+		return c.sock.send(reply)
 	}
+	head := c.readHeaderBytes()
+	return c.sock.send(reply[:head], reply[head:])
 }
 
-// frameRead turns b into the reply, or into a part of it unless isLast, and returns its
-// length. The first readHeaderBytes of b are free, the rest is the data read. Where the
-// client allows it, holes become chunks of their own, and the data behind them moves
-// forward.
-func (c *conn) frameRead(b []byte, req request, holes []scstore.Range, isLast bool) int {
+// frameRead turns b into the reply, and returns its length. The first readHeaderBytes of b are
+// free, the rest is the data read. Where the client allows it, holes become chunks of their own,
+// and the data behind them moves forward.
+func (c *conn) frameRead(b []byte, req request, holes []scstore.Range) int {
 	f := c.framing
 	if f == framingSimple {
 		appendSimple(b[:0], req.handle, 0)
@@ -131,7 +103,7 @@ func (c *conn) frameRead(b []byte, req request, holes []scstore.Range, isLast bo
 		}
 		part := data[consumed:end]
 		copy(b[length+head:], part)
-		h := f.appendChunk(b[length:length], doneIf(isLast && end == len(data)), chunkData, req, 8+len(part))
+		h := f.appendChunk(b[length:length], doneIf(end == len(data)), chunkData, req, 8+len(part))
 		be.AppendUint64(h, req.offset+uint64(consumed))
 		length += head + len(part)
 		consumed = end
@@ -144,7 +116,7 @@ func (c *conn) frameRead(b []byte, req request, holes []scstore.Range, isLast bo
 				continue
 			}
 			emit(start)
-			h := f.appendChunk(b[length:length], doneIf(isLast && end == len(data)), chunkHole, req, holeBytes)
+			h := f.appendChunk(b[length:length], doneIf(end == len(data)), chunkHole, req, holeBytes)
 			h = be.AppendUint64(h, req.offset+uint64(start))
 			be.AppendUint32(h, uint32(hole.Length))
 			length += f.chunkBytes() + holeBytes

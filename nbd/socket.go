@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"fmt"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -108,8 +109,8 @@ func (s *socket) renew() {
 	}
 }
 
-// send sends b. The first error is kept and closes the socket, which also ends the loop.
-func (s *socket) send(b []byte) error {
+// send sends the parts, with nothing else between them. The first error is kept and closes the socket, which also ends the loop.
+func (s *socket) send(parts ...[]byte) error {
 	s.sendMu.Lock()
 	defer s.sendMu.Unlock()
 	if s.err != nil {
@@ -117,15 +118,15 @@ func (s *socket) send(b []byte) error {
 	}
 	s.sent.Inc()
 	defer s.waits.Store(0)
-	for len(b) > 0 {
-		s.renew()
-		n, err := s.Write(b[:min(len(b), sendStep)])
-		if err != nil {
-			s.err = fmt.Errorf("send replies: %w", err)
-			_ = s.Close()
-			return s.err
+	for _, b := range parts {
+		for step := range slices.Chunk(b, sendStep) {
+			s.renew()
+			if _, err := s.Write(step); err != nil {
+				s.err = fmt.Errorf("send replies: %w", err)
+				_ = s.Close()
+				return s.err
+			}
 		}
-		b = b[n:]
 	}
 	return nil
 }

@@ -58,7 +58,7 @@ func (c *conn) handOff(j job) (err error) {
 func (c *conn) replyBytes(req request) int {
 	switch req.cmd {
 	case CmdRead:
-		return c.readHeaderBytes() + int(req.length)
+		return headerSlack + int(req.length)
 	case CmdBlockStatus:
 		extents := min(req.length/scstore.BlockSize+2, uint64(MaxDescriptors/len(c.contexts)))
 		if req.flags&CmdFlagReqOne != 0 {
@@ -112,7 +112,7 @@ func (c *conn) run(j job, leave func()) error {
 	}
 	leave()
 	if err == nil {
-		return c.sock.send(reply)
+		return c.sendReply(reply)
 	}
 	if c.ends(err) {
 		return fmt.Errorf("%s: %w: %w", j.req.cmd, errEnding, err)
@@ -127,14 +127,15 @@ func (c *conn) run(j job, leave func()) error {
 
 // runRead returns the reply to a READ.
 func (c *conn) runRead(j job) (reply []byte, err error) {
-	head, n, buf := c.readHeaderBytes(), int(j.req.length), j.buf
+	head, n := c.readHeaderBytes(), int(j.req.length)
+	b := j.buf.reply(head, n)
 	var few [16]scstore.Range
-	holes, err := c.dev.ReadAt(buf.b[head:head+n], int64(j.req.offset), few[:0])
+	holes, err := c.dev.ReadAt(b[head:], int64(j.req.offset), few[:0])
 	if err != nil {
 		return nil, err
 	}
 	c.s.metrics.readBytes.Add(float64(n))
-	return buf.b[:c.frameRead(buf.b[:head+n], j.req, holes, true)], nil
+	return b[:c.frameRead(b, j.req, holes)], nil
 }
 
 // A BLOCK_STATUS for one extent asks the device for statusStep bytes first, and for longer ranges
