@@ -20,6 +20,9 @@ const (
 	minRoundSegments = 4
 	// garbageMinBytes of overwritten blocks never cause cleaning.
 	garbageMinBytes = 1 << 30
+	// minEmptyBytes of segments without a live block are worth a round, which then copies nothing. A stream that overwrites a volume
+	// gets their files again, and the file system need not allocate any.
+	minEmptyBytes = checkpointBytes
 	// The headroom is the space that the cleaner tries to keep ready for guests. It is a part of
 	// all space without live data, because what is kept ready cannot collect garbage.
 	// It is at least a small part of the log, which may have garbage that is not yet counted.
@@ -42,10 +45,11 @@ type cleaner struct {
 
 // pressure is the cleaner's view of the store's space, in segments unless said otherwise.
 type pressure struct {
-	room      int   // that guests can take without cleaning; negative while the reserves are not whole
-	headroom  int   // that the cleaner tries to keep ready
-	deadSlots int64 // as far as they are known
-	liveSlots int64
+	room       int   // that guests can take without cleaning; negative while the reserves are not whole
+	headroom   int   // that the cleaner tries to keep ready
+	deadSlots  int64 // as far as they are known
+	liveSlots  int64
+	emptySlots int64 // of deadSlots, in segments that can be freed without a copy
 }
 
 // wasteful reports whether there is much garbage, and more than a part of the live data.
@@ -53,12 +57,16 @@ func (p pressure) wasteful(part int64) bool {
 	return p.deadSlots > max(garbageMinBytes/scstore.BlockSize, p.liveSlots/part)
 }
 
+// recyclable reports whether many segments have no live block.
+func (p pressure) recyclable() bool { return p.emptySlots >= minEmptyBytes/scstore.BlockSize }
+
 func (p pressure) short() bool { return p.room <= p.headroom }
 
 func (c *cleaner) pressure() pressure {
 	s := c.store
 	logBytes, liveBytes := s.logSpace()
 	p := pressure{room: s.pool.room(), deadSlots: (logBytes - liveBytes) / scstore.BlockSize, liveSlots: liveBytes / scstore.BlockSize}
+	p.emptySlots = int64(len(s.victims(0)) * s.slots)
 	slack := int64(max(p.room, 0))*s.segmentBytes() + logBytes - liveBytes
 	p.headroom = int(max(min(max(slack/headroomShare, logBytes/headroomLogShare), maxHeadroomBytes)/s.segmentBytes(), 1))
 	c.pace.headroom.Store(int64(p.headroom))
@@ -76,14 +84,28 @@ func (c *cleaner) run(ctx context.Context) {
 type zeal uint8
 
 const (
-	cleanAsNeeded zeal = iota // while space is short, and slowly while much is wasted
+	cleanAsNeeded zeal = iota // while space is short or many segments are empty, and slowly while much is wasted
 	cleanPromptly             // while space is short or a quarter of the log is garbage, without pauses
 	cleanFully                // every segment with more than a little garbage
 )
 
 // cleans reports whether a pass goes on.
-func (z zeal) cleans(p pressure) bool {
+func (z zeal) cleans(p pressure) bool { return z.copies(p) || p.recyclable() }
+
+// copies reports whether a pass also empties segments that have live blocks.
+func (z zeal) copies(p pressure) bool {
 	return p.short() || z == cleanFully || z == cleanPromptly && p.wasteful(3) || p.wasteful(2)
+}
+
+// mostLive returns how many live slots a victim may have: a half, or if space is short, all but a sixteenth.
+func (c *cleaner) mostLive(z zeal, p pressure) int {
+	switch {
+	case !z.copies(p):
+		return 0
+	case p.short() || z != cleanAsNeeded:
+		return c.store.usableSlots() * 15 / 16
+	}
+	return c.store.slots / 2
 }
 
 // pass empties segments in rounds. A round is one checkpoint, so its space is free at once.
@@ -114,7 +136,7 @@ func (c *cleaner) pass(ctx context.Context, z zeal, watch func(pressure)) error 
 		if watch != nil {
 			watch(p)
 		}
-		r, err := c.round(ctx, s.victims(p.short() || z != cleanAsNeeded), p)
+		r, err := c.round(ctx, s.victims(c.mostLive(z, p)), p)
 		if errors.Is(err, errNoVictim) || errors.Is(err, scstore.ErrNoSpace) {
 			// The counts may be old. They are renewed each time the room halves, and before a writer is refused.
 			if counted || s.census.changed.Load() < int64(p.room*s.slots) {
@@ -219,26 +241,22 @@ func (s *Store) segmentCount() int {
 	return len(s.segments)
 }
 
-// victims returns the segments worth cleaning, the best first: those that are at least half
-// dead, or if space is short, a sixteenth. The live counts only choose: a segment is freed after
-// a check of every slot.
+// victims returns the segments that can be cleaned and have at most so many live slots, the best
+// first. The live counts only choose: a segment is freed after a check of every slot.
 //
 // The benefit of cleaning a segment is its dead space times the time for which that will stay
 // free, and the cost is copying the rest (Rosenblum and Ousterhout, section 3.5). So a young
 // segment, whose blocks are still dying, has to be emptier than an old one. Ids count time.
-func (s *Store) victims(short bool) []*segment {
+func (s *Store) victims(mostLive int) []*segment {
 	type candidate struct {
 		*segment
 		score float64
 	}
 	var found []candidate
-	now, most := s.pool.peekID(), int64(s.slots/2)
-	if short {
-		most = int64(s.usableSlots() * 15 / 16)
-	}
+	now := s.pool.peekID()
 	s.mapMu.RLock()
 	for _, g := range s.segments {
-		if live := max(g.live.Load(), 0); live <= most && g.covered.Load() && !g.damaged.Load() {
+		if live := max(g.live.Load(), 0); live <= int64(mostLive) && g.covered.Load() && !g.damaged.Load() {
 			found = append(found, candidate{g, float64(int64(s.usableSlots())-live) * float64(now-g.id) / float64(live+1)})
 		}
 	}

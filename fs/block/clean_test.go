@@ -25,7 +25,7 @@ func (s *Store) checkpointMode(mergeAll, last bool) error {
 func (s *Store) cleanSegment(ctx context.Context, _ *rate.Limiter, g *segment) (freed bool, err error) {
 	s.cleaner.mu.Lock()
 	defer s.cleaner.mu.Unlock()
-	if !slices.Contains(s.victims(true), g) {
+	if !slices.Contains(s.victims(s.usableSlots()*15/16), g) {
 		return false, nil
 	}
 	r := emptying(ctx, []*segment{g})

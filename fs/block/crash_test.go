@@ -261,7 +261,7 @@ func (w *world) cleanOne() error {
 	if err := w.store.checkpointMode(true, false); err != nil {
 		return err
 	}
-	if victims := w.store.victims(true); len(victims) > 0 {
+	if victims := w.store.victims(w.store.usableSlots() * 15 / 16); len(victims) > 0 {
 		if _, err := w.store.cleanSegment(context.Background(), unlimited(), victims[0]); err != nil {
 			return err
 		}

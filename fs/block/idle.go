@@ -201,10 +201,10 @@ func (i *idler) cleanOnce(ctx context.Context) (cleaned bool, err error) {
 	defer c.mu.Unlock()
 	var batch []*segment
 	live := int64(0)
-	for _, g := range s.victims(true) {
-		if n := max(g.live.Load(), 0); n <= int64(s.usableSlots())*7/8 && live < idleRoundBytes/scstore.BlockSize {
+	for _, g := range s.victims(s.usableSlots() * 7 / 8) {
+		if live < idleRoundBytes/scstore.BlockSize {
 			batch = append(batch, g)
-			live += n
+			live += max(g.live.Load(), 0)
 		}
 	}
 	r, err := c.round(ctx, batch, c.pressure())

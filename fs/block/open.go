@@ -77,7 +77,10 @@ func newStore(o Options, super superblock) *Store {
 	s.syncCond.L = &s.syncMu
 	s.cleaner.store = s
 	s.idle.store, s.idle.wake = s, make(chan struct{}, 1)
-	s.ahead = make(chan aheadJob, maxAheadJobs)
+	s.behind = make(chan span, maxSpansBehind)
+	for i := range s.ahead.all {
+		s.ahead.all[i] = make(chan aheadJob, maxAheadJobs)
+	}
 	s.cleaner.passes.cond.L = &s.cleaner.passes.mu
 	for i := range s.requests {
 		s.requests[i] = make(chan struct{}, 1)
@@ -100,8 +103,9 @@ func (s *Store) start() {
 	if s.opts.UseIdleTime {
 		s.idle.start(ctx)
 	}
-	for range aheadWorkers {
-		s.group.Go(func() error { return s.readAheadFor(ctx) })
+	s.group.Go(func() error { return s.dropBehind(ctx) })
+	for _, queue := range s.ahead.all {
+		s.group.Go(func() error { return s.readAheadFor(ctx, queue) })
 	}
 	for kind, work := range map[task]func(context.Context){
 		taskWriteBack:  func(context.Context) { s.writeBack() },

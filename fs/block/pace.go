@@ -11,8 +11,8 @@ import (
 
 const (
 	// writeBackBytes is how far a segment grows before the kernel is told to start writing
-	// it, so that flushes find little left to write.
-	writeBackBytes = 8 << 20
+	// it, so that flushes find little left to write, and the device always has work.
+	writeBackBytes = 2 << 20
 	// maxPause is the longest single sleep of a writer that is slowed down, minPause the
 	// shortest. Shorter pauses add up until they reach it.
 	maxPause = 20 * time.Millisecond

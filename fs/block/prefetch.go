@@ -1,8 +1,6 @@
 package block
 
 import (
-	"math"
-
 	"scstore"
 	"scstore/fs/block/disk"
 )
@@ -26,7 +24,29 @@ func (s *Store) prefetch(at loc, count int) {
 		return
 	}
 	prefetch(g, at.slot(), count)
-	for page := at.slot() / sumsPerPage; page <= (at.slot()+count-1)/sumsPerPage; page++ {
+	prefetchSums(g, at.slot(), count)
+}
+
+// load reads a region into memory, and prefetches its checksums. It reports whether some of it is known to have come from the device.
+func (s *Store) load(r region) (brought bool) {
+	g := s.segment(r.segment())
+	if g == nil || g.used() <= r.slot() {
+		return false
+	}
+	count := min(regionSlots, g.used()-r.slot())
+	prefetchSums(g, r.slot(), count)
+	if l, ok := g.file.(disk.Loader); ok {
+		if brought, err := l.Load(int64(r.slot())*scstore.BlockSize, int64(count)*scstore.BlockSize); err == nil {
+			return brought
+		}
+	}
+	prefetch(g, r.slot(), count)
+	return false
+}
+
+// prefetchSums prefetches the checksums of some slots.
+func prefetchSums(g *segment, slot, count int) {
+	for page := slot / sumsPerPage; page <= (slot+count-1)/sumsPerPage; page++ {
 		if g.sums[page].Load() == nil {
 			prefetch(g, g.tableSlot+page, 1)
 		}
@@ -34,10 +54,7 @@ func (s *Store) prefetch(at loc, count int) {
 }
 
 // prefetchAll prefetches the stored blocks among locs.
-func (s *Store) prefetchAll(locs []loc) { s.prefetchShorter(locs, math.MaxInt) }
-
-// prefetchShorter prefetches the stored blocks among locs that are in pieces of fewer than limit slots.
-func (s *Store) prefetchShorter(locs []loc, limit int) {
+func (s *Store) prefetchAll(locs []loc) {
 	for len(locs) > 0 {
 		n := sameRun(locs)
 		if !locs[0].stored() {
@@ -50,9 +67,7 @@ func (s *Store) prefetchShorter(locs []loc, limit int) {
 			n += more
 			slots += 1 + more
 		}
-		if slots < limit {
-			s.prefetch(locs[0], slots)
-		}
+		s.prefetch(locs[0], slots)
 		locs = locs[n:]
 	}
 }

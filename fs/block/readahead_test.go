@@ -2,72 +2,12 @@ package block
 
 import (
 	"math/rand/v2"
-	"sync"
 	"testing"
 	"testing/synctest"
 
 	"scstore"
-	"scstore/fs/block/disk"
 	"scstore/fs/block/disk/crashdisk"
 )
-
-// coldDisk has no page in memory until it is read or prefetched.
-type coldDisk struct {
-	disk.FS
-	mu             sync.Mutex
-	cached         map[coldPage]bool // nil: all pages are
-	waits, fetched int               // reads that have waited for the device, and pages that hints have read
-}
-
-type coldPage struct {
-	file *coldFile
-	page int64
-}
-
-type coldFile struct {
-	disk.File
-	disk *coldDisk
-}
-
-func (d *coldDisk) Create(name string) (disk.File, error) {
-	f, err := d.FS.Create(name)
-	return &coldFile{f, d}, err
-}
-
-// lacks returns how many pages of a range are not in memory. With load they are afterwards. coldDisk.mu is held.
-func (f *coldFile) lacks(off, length int64, load bool) (pages int) {
-	for page := off / disk.PageSize; f.disk.cached != nil && page*disk.PageSize < off+length; page++ {
-		if key := (coldPage{f, page}); !f.disk.cached[key] {
-			pages++
-			f.disk.cached[key] = load
-		}
-	}
-	return pages
-}
-
-func (f *coldFile) ReadAt(p []byte, off int64) (int, error) {
-	f.disk.mu.Lock()
-	f.disk.waits += min(f.lacks(off, int64(len(p)), true), 1)
-	f.disk.mu.Unlock()
-	return f.File.ReadAt(p, off)
-}
-
-func (f *coldFile) ReadNowAt(p []byte, off int64) (bool, error) {
-	f.disk.mu.Lock()
-	lacking := f.lacks(off, int64(len(p)), false)
-	f.disk.mu.Unlock()
-	if lacking > 0 {
-		return false, nil
-	}
-	_, err := f.File.ReadAt(p, off)
-	return err == nil, err
-}
-
-func (f *coldFile) Prefetch(off, length int64) {
-	f.disk.mu.Lock()
-	defer f.disk.mu.Unlock()
-	f.disk.fetched += f.lacks(off, length, true)
-}
 
 func TestReadAhead_ServesStreamsAndLeavesRandomReadsAlone(t *testing.T) {
 	const blocks = 4096
@@ -111,4 +51,72 @@ func TestReadAhead_ServesStreamsAndLeavesRandomReadsAlone(t *testing.T) {
 			})
 		})
 	}
+}
+
+// writeInterleaved fills parts of a volume at once, in requests of 256 KiB, as nbdcopy does. The parts may be in different volumes.
+func writeInterleaved(t *testing.T, blocks uint64, parts func(n int) (*Table, uint64)) {
+	t.Helper()
+	const request = 64
+	for done := uint64(0); done < blocks; done += request {
+		for n := range 4 {
+			tab, first := parts(n)
+			writeRun(t, tab, first+done, request, 1)
+		}
+	}
+}
+
+func TestReadAhead_LoadsRegionsWhereOneVolumeIsInterleaved(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const part = 4096
+		s, d := openCold(t, Options{})
+		tab := mustCreate(t, s, CreateOptions{ID: testID(1), SizeBytes: 4 * part * scstore.BlockSize})
+		writeInterleaved(t, part, func(n int) (*Table, uint64) { return tab, uint64(n) * part })
+		d.forget()
+		readStream(t, tab, 0, 4*part, 1)
+		// The 256 pieces are in 33 regions. The first megabytes are read before the stream is long enough for its outlook.
+		if d.waits > 2*minStreamReads || d.requests > 128 {
+			t.Errorf("%d reads have waited, and the device got %d requests", d.waits, d.requests)
+		}
+	})
+}
+
+func TestReadAhead_LeavesTheBlocksOfOtherVolumesAlone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const blocks = 4096
+		s, d := openCold(t, Options{})
+		var tables [4]*Table
+		for n := range tables {
+			tables[n] = mustCreate(t, s, CreateOptions{ID: testID(uint64(n + 1)), SizeBytes: blocks * scstore.BlockSize})
+		}
+		writeInterleaved(t, blocks, func(n int) (*Table, uint64) { return tables[n], 0 })
+		d.forget()
+		readStream(t, tables[0], 0, blocks, 1)
+		if d.waits > 2*minStreamReads || d.pages() > blocks+64 {
+			t.Errorf("%d reads have waited, and %d pages are in memory for %d blocks", d.waits, d.pages(), blocks)
+		}
+	})
+}
+
+func TestReadAhead_ALongStreamFreesOnlyWhatItHasBrought(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const blocks, kept, shared, sharedAt = 32768, 2048, 2048, 8192
+		s, d := openCold(t, Options{streamCacheBytes: kept * scstore.BlockSize})
+		tab := mustCreate(t, s, CreateOptions{ID: testID(1), SizeBytes: 3 * blocks * scstore.BlockSize / 2})
+		writeRun(t, tab, 0, 3*blocks/2, 1)
+		d.forget()
+		for first := uint64(sharedAt + shared); first > sharedAt; first -= 256 { // backwards, which is no stream
+			readStream(t, tab, first-256, 256, 1)
+		}
+		tab.streams.all = nil
+		readStream(t, tab, 0, blocks+256, 1)
+		if most := blocks/2 + maxAheadBlocks; d.pages() > most {
+			t.Errorf("%d pages are in memory, want at most %d", d.pages(), most)
+		}
+		d.waits = 0
+		readStream(t, tab, 0, kept, 1)
+		readStream(t, tab, sharedAt+regionSlots, shared-2*regionSlots, 1)
+		if d.waits > 0 {
+			t.Errorf("%d reads have waited for the stream's beginning, or for blocks that were in memory before it", d.waits)
+		}
+	})
 }

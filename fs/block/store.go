@@ -1,6 +1,7 @@
 package block
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -81,6 +82,9 @@ type Options struct {
 	plant      planted
 	pick       func(runs int) int
 	runEntries uint64
+	// Also for tests: how much a stream of writes, and one of reads, leaves in memory.
+	trailSlots       int
+	streamCacheBytes int64
 }
 
 // rootIndex says which checkpoint is in force (index.go).
@@ -110,6 +114,8 @@ func (o Options) withDefaults() (Options, error) {
 	if o.runEntries == 0 && o.pick != nil {
 		o.runEntries = 24
 	}
+	o.trailSlots = cmp.Or(o.trailSlots, defaultTrailSlots)
+	o.streamCacheBytes = cmp.Or(o.streamCacheBytes, disk.MemoryBytes()/streamMemoryShare)
 	if o.ReserveBytes == 0 {
 		o.ReserveBytes = max(MinReserveBytes, min(u.TotalBytes/100, 4<<30))
 	}
@@ -242,8 +248,9 @@ type Store struct {
 	paceAt time.Time // when the pace allows the next write
 
 	requests [taskCount]chan struct{}
-	ahead    chan aheadJob // for the goroutines that read ahead
-	toldFull bool          // tryCheckpoint has reported that the disk is full
+	ahead    aheadQueues
+	behind   chan span // for the goroutine that frees the pages of streams
+	toldFull bool      // tryCheckpoint has reported that the disk is full
 
 	damageMu sync.Mutex
 	damage   []Damage
@@ -347,7 +354,11 @@ func (s *Store) appendLocked(r record, data []byte, reserve int, allow func(*rec
 		}
 		s.mapMu.Lock()
 		s.apply(&piece, at)
+		t := s.tables[r.table]
 		s.mapMu.Unlock()
+		if n > 0 {
+			s.extendTrail(t, piece.first, span{at, n})
+		}
 		if len(s.mem.gens[r.table]) > maxLayers {
 			s.request(taskCheckpoint)
 		}

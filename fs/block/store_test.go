@@ -240,7 +240,7 @@ func cleanAll(t testing.TB, s *Store) {
 	if err := s.checkpointMode(true, false); err != nil {
 		t.Fatal(err)
 	}
-	for _, g := range s.victims(true) {
+	for _, g := range s.victims(s.usableSlots() * 15 / 16) {
 		if _, err := s.cleanSegment(t.Context(), unlimited(), g); err != nil {
 			t.Fatal(err)
 		}

@@ -33,6 +33,7 @@ type Table struct {
 	noted       atomic.Bool  // it is in Store.written
 	unnoted     atomic.Int32 // callers of Unnoted that have not ended
 	streams     streams
+	trail       trail // guarded by Store.logMu
 
 	// dead has the generations that rollbacks dropped and that may still be in the map.
 	// Guarded by Store.mapMu; changed under logMu too.

@@ -29,6 +29,8 @@ var (
 	_ FS         = (*Dir)(nil)
 	_ File       = (*dirFile)(nil)
 	_ Prefetcher = (*dirFile)(nil)
+	_ Loader     = (*dirFile)(nil)
+	_ Dropper    = (*dirFile)(nil)
 )
 
 // OpenDir returns the folder at path, which must exist.

@@ -154,3 +154,35 @@ func TestDir_ReadsToAnyAddress(t *testing.T) {
 		}
 	}
 }
+
+func TestDir_HintsChangeNoByte(t *testing.T) {
+	f, err := openDir(t).Create("x")
+	if err != nil {
+		t.Fatal(err)
+	}
+	want := bytes.Repeat([]byte("seven b"), 1<<19)
+	if _, err := f.WriteAt(want, 0); err != nil {
+		t.Fatal(err)
+	}
+	for _, when := range []string{"before a sync", "after it"} {
+		f.(disk.Dropper).Drop(0, int64(len(want)))
+		for off := int64(0); off <= 4<<20; off += 2 << 20 { // the last ones reach beyond the end
+			if _, err := f.(disk.Loader).Load(off, 2<<20); err != nil {
+				t.Errorf("%s: %v", when, err)
+			}
+		}
+		got := make([]byte, len(want))
+		if _, err := f.ReadAt(got, 0); err != nil || !bytes.Equal(got, want) {
+			t.Errorf("%s: the bytes differ: %v", when, err)
+		}
+		if err := f.Datasync(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if err := f.Close(); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := f.(disk.Loader).Load(0, 1<<20); err == nil {
+		t.Error("a closed file was loaded")
+	}
+}

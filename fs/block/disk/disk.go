@@ -58,6 +58,19 @@ type Prefetcher interface {
 	Prefetch(off, length int64)
 }
 
+// Loader is a File that can read large ranges into memory at little cost.
+type Loader interface {
+	// Load reads a range into memory, and waits for it. off is a multiple of 1 MiB. It reports whether some of the range was not there
+	// before. It is fastest if each range follows the one before it.
+	Load(off, length int64) (brought bool, err error)
+}
+
+// Dropper is a File that takes hints about pages that will not be read soon.
+type Dropper interface {
+	// Drop frees the memory of the range, as far as the device has its content. Later reads return the same bytes.
+	Drop(off, length int64)
+}
+
 // File is one open file. ReadAt and WriteAt may run concurrently; Datasync covers
 // every WriteAt that returned before it was called.
 type File interface {

@@ -233,6 +233,11 @@ func (f *dirFile) Prefetch(off, length int64) {
 	_ = f.call("prefetch", func(fd int) error { return unix.Fadvise(fd, off, length, unix.FADV_WILLNEED) })
 }
 
+// Drop frees clean pages with fadvise. A failure only leaves them to the kernel's own eviction.
+func (f *dirFile) Drop(off, length int64) {
+	_ = f.call("drop", func(fd int) error { return unix.Fadvise(fd, off, length, unix.FADV_DONTNEED) })
+}
+
 // Size returns the file's length.
 func (f *dirFile) Size() (int64, error) {
 	var st unix.Stat_t
