@@ -297,16 +297,24 @@ type touched struct {
 	digest scstore.Digest
 }
 
-// root hashes the spans that the extents touch. It leaves out spans that have only zeros,
-// so that the root does not depend on how zeros are stored. It finds runs of such spans in
-// the map, without reading them.
+// root returns the root over the spans that the extents touch.
 func (h *spanHasher) root(ctx context.Context, extents []scstore.Extent, progress func(done, total int64)) (scstore.Digest, error) {
-	extents, zeros, err := splitZeros(h.chain, h.sizeBytes, extents)
-	if err != nil {
+	root := newRootHash(h.sizeBytes)
+	if err := h.extend(ctx, root, extents, progress); err != nil {
 		return scstore.Digest{}, err
 	}
+	return root.sum(), nil
+}
+
+// extend adds the spans that the extents touch to a root. It leaves out spans that have only zeros,
+// so that the root does not depend on how zeros are stored. It finds runs of such spans in
+// the map, without reading them.
+func (h *spanHasher) extend(ctx context.Context, root rootHash, extents []scstore.Extent, progress func(done, total int64)) error {
+	extents, zeros, err := splitZeros(h.chain, h.sizeBytes, extents)
+	if err != nil {
+		return err
+	}
 	h.cache.zeroSpans(zeros, h.at)
-	root := newRootHash(h.sizeBytes)
 	var total, done int64
 	for _, e := range extents {
 		total += int64(e.Count) * scstore.BlockSize
@@ -317,7 +325,7 @@ func (h *spanHasher) root(ctx context.Context, extents []scstore.Extent, progres
 			break
 		}
 		if err := h.digests(ctx, spans); err != nil {
-			return scstore.Digest{}, err
+			return err
 		}
 		for _, s := range spans {
 			if s.digest != HoleSpanDigest() {
@@ -329,7 +337,7 @@ func (h *spanHasher) root(ctx context.Context, extents []scstore.Extent, progres
 		}
 		progress(done, total)
 	}
-	return root.sum(), nil
+	return nil
 }
 
 // nextSpans appends the next spans that the extents touch, from number next on, and returns the

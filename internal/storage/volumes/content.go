@@ -94,7 +94,7 @@ func (c *Content) beginImport(ctx context.Context, name, beside string, sizeByte
 	if err != nil {
 		return nil, errors.Join(fmt.Errorf("import %q: %w", name, err), c.abandon(id))
 	}
-	return &importing{c: c, name: name, group: g, t: t, v: v}, nil
+	return &importing{c: c, name: name, group: g, t: t, v: v, filler: v.NewFiller(ctx)}, nil
 }
 
 // importing is an image during its import.
@@ -104,6 +104,7 @@ type importing struct {
 	group       meta.GroupID
 	t           *block.Table
 	v           *volume.Volume
+	filler      *volume.Filler
 	space       *importSpace
 	unpublished int
 	ended       bool
@@ -115,7 +116,7 @@ func (i *importing) WriteAt(p []byte, off int64) error {
 	if err := i.space.take(off, int64(len(p))); err != nil {
 		return err
 	}
-	if err := i.v.WriteAt(p, off); err != nil {
+	if err := i.filler.WriteAt(p, off); err != nil {
 		return err
 	}
 	return i.wrote(len(p))
@@ -123,7 +124,7 @@ func (i *importing) WriteAt(p []byte, off int64) error {
 
 // Zero writes zeros.
 func (i *importing) Zero(off, length int64) error {
-	if err := i.v.Zero(off, length, false); err != nil {
+	if err := i.filler.Zero(off, length); err != nil {
 		return err
 	}
 	return i.wrote(0)
@@ -141,7 +142,7 @@ func (i *importing) wrote(n int) error {
 // Commit seals the image, freezes and names it.
 func (i *importing) Commit(ctx context.Context) (api.Volume, error) {
 	defer i.endCreation()
-	m, err := i.v.Seal(ctx, nil)
+	m, err := i.filler.Seal(ctx)
 	if err == nil {
 		err = i.v.Close()
 	}
@@ -176,6 +177,7 @@ func (i *importing) Abort() error {
 		return nil
 	}
 	i.ended = true
+	i.filler.Stop()
 	return errors.Join(i.v.Close(), i.c.abandon(i.t.ID()))
 }
 
