@@ -103,9 +103,12 @@ func NewServer(o Options) *Server {
 	stopping, stop := context.WithCancel(ctx)
 	s.stopping = stopping
 	s.http = &http.Server{
-		Handler:           s.limit(s.routes(o)),
-		BaseContext:       func(net.Listener) context.Context { return ctx },
-		ConnContext:       s.connContext,
+		Handler:     s.limit(s.routes(o)),
+		BaseContext: func(net.Listener) context.Context { return ctx },
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context {
+			widen(c)
+			return s.connContext(ctx, c)
+		},
 		ReadHeaderTimeout: headerTimeout,
 		IdleTimeout:       idleTimeout,
 		MaxHeaderBytes:    MaxHeaderBytes,

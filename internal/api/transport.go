@@ -16,6 +16,7 @@ func newTransport(addr Addr, lost func()) *http.Transport {
 	dialer := net.Dialer{Timeout: dialTimeout}
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
 		conn, err := dialer.DialContext(ctx, addr.Network, addr.Address)
+		widen(conn)
 		if err != nil || lost == nil {
 			return conn, err
 		}
@@ -34,6 +35,13 @@ func newTransport(addr Addr, lost func()) *http.Transport {
 		WriteBufferSize:    128 << 10,
 		ReadBufferSize:     128 << 10,
 		MaxIdleConns:       4,
+	}
+}
+
+// widen lets a unix socket take a whole frame. The kernel does not tune its buffer, so each end would wake the other five times for one.
+func widen(conn net.Conn) {
+	if socket, ok := conn.(*net.UnixConn); ok {
+		_ = socket.SetWriteBuffer(MaxFrameData) // a smaller buffer works too
 	}
 }
 

@@ -109,6 +109,7 @@ func checkSource(ctx context.Context, e *cli.Env, c *api.Client, kind api.Kind, 
 // fetchExport writes the content to a new file, or the changes to an older one.
 func fetchExport(ctx context.Context, e *cli.Env, c *api.Client, out *exported, to *os.File) error {
 	var p *show.Progress
+	behind := writeBehind{file: to}
 	err := c.Export(ctx, out.Kind, out.Name, out.Since,
 		func(size int64) error {
 			out.SizeBytes = size
@@ -120,9 +121,8 @@ func fetchExport(ctx context.Context, e *cli.Env, c *api.Client, out *exported, 
 			if f.Data == nil {
 				return fileError(punch(to, f.Offset, f.Length))
 			}
-			_, err := to.WriteAt(f.Data, f.Offset)
 			out.DataBytes += f.Length
-			return fileError(err)
+			return fileError(behind.writeAt(f.Data, f.Offset))
 		})
 	if p != nil {
 		p.End()
