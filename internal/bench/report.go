@@ -148,7 +148,7 @@ func qemuGoals() []Figure {
 	var cold []Figure
 	for _, read := range [][2]string{{"128 KiB", "seqread-128k-qd1-cold"}, {"1 MiB", "seqread-1m-qd1-cold"}} {
 		goal := "cold sequential reads of " + read[0]
-		cold = append(cold, Figure{Goal: goal, Metric: read[1], Against: "nbdkit", Must: 1.2})
+		cold = append(cold, Figure{Goal: goal, Metric: read[1], Against: "nbdkit", Must: 1})
 		cold = append(cold, Figure{Goal: goal, Metric: read[1], Against: slowerLimit, Must: 0.8})
 	}
 	return append(cold,
@@ -156,7 +156,9 @@ func qemuGoals() []Figure {
 		Figure{Goal: "warm 4k reads, depth 32", Metric: "randread-4k-qd32", Against: NullName, Must: 0.95},
 		Figure{Goal: "4k writes, depth 32", Metric: "randwrite-4k-qd32", Against: "nbdkit", Must: 1.3},
 		Figure{Goal: "4k write and flush, one at a time", Metric: "randwrite-4k-qd1-flush1", Against: "nbdkit", Must: 1},
-		Figure{Goal: "first sequential fill", Metric: "seqwrite-1m-qd8-first", Against: "nbdkit", Must: 1},
+		Figure{Goal: "warm sequential reads of 1 MiB, depth 8", Metric: "seqread-1m-qd8", Against: "nbdkit", Must: 0.95},
+		Figure{Goal: "first sequential fill", Metric: "seqwrite-1m-qd8-first", Against: "nbdkit", Must: 1.1},
+		Figure{Goal: "sequential overwrites", Metric: "seqwrite-1m-qd8", Against: RawName, Must: 1},
 	)
 }
 

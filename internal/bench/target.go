@@ -12,6 +12,8 @@ import (
 	"sync"
 	"time"
 
+	"golang.org/x/sync/errgroup"
+
 	"scstore"
 )
 
@@ -252,21 +254,42 @@ func startBare(ctx context.Context, command []string, runDir string, sizeBytes i
 	return t, nil
 }
 
-// fill writes the whole export sequentially once and flushes it, so that blocks which were
-// never written do not distort the results.
+// fillConnections and the following sizes are the defaults of nbdcopy, with which users copy their disks.
+const (
+	fillConnections  = 4
+	fillRequestBytes = 256 << 10
+	fillPartBytes    = 128 << 20 // that one connection writes before it takes the next part
+)
+
+// fill writes the whole export once and flushes it, so that blocks which were never written do not distort the results. Several
+// connections write different parts at once, which a server with a log interleaves. QEMU writes its local files by itself.
 func fill(ctx context.Context, t *target, sizeBytes int64, seed uint64) (time.Duration, error) {
-	const step = 1 << 20
 	start := time.Now()
-	o := LoadOptions{URL: t.url, BlockBytes: step, Sequential: true, QueueDepth: 8, Ops: sizeBytes / step, Seed: seed}
 	var err error
 	if t.image != nil {
-		o.WorkingSetBytes = sizeBytes
+		o := LoadOptions{BlockBytes: fillUnit, Sequential: true, QueueDepth: 8, WorkingSetBytes: sizeBytes, Ops: sizeBytes / fillUnit}
 		_, err = qemuJobFor(t, o).run(ctx)
 	} else {
-		_, err = Load(ctx, o)
+		err = fillInParts(ctx, t.url, sizeBytes, seed)
 	}
 	if err != nil {
 		return 0, fmt.Errorf("fill %s: %w", t.Name, err)
 	}
 	return time.Since(start), nil
+}
+
+func fillInParts(ctx context.Context, url string, sizeBytes int64, seed uint64) error {
+	parts, ctx := errgroup.WithContext(ctx)
+	parts.SetLimit(fillConnections)
+	for off := int64(0); off < sizeBytes; off += fillPartBytes {
+		bytes := min(sizeBytes-off, fillPartBytes)
+		parts.Go(func() error {
+			_, err := Load(ctx, LoadOptions{
+				URL: url, BlockBytes: fillRequestBytes, Sequential: true, QueueDepth: 8, Seed: seed,
+				OffsetBytes: off, WorkingSetBytes: bytes, Ops: bytes / fillRequestBytes,
+			})
+			return err
+		})
+	}
+	return parts.Wait()
 }
