@@ -22,7 +22,7 @@ type region struct{ loc }
 
 func regionOf(at loc) region { return region{makeLoc(at.segment(), at.slot()/regionSlots*regionSlots)} }
 
-// regionState says what a stream has done with a dense region.
+// regionState records whether a stream has loaded a dense region, and whether it will free its pages.
 type regionState uint8
 
 const (
@@ -41,7 +41,7 @@ const (
 // The beginning of a stream stays in memory, because it may be read again. Beyond that, the stream frees the regions that it has brought
 // there itself, so that it does not evict the blocks of other volumes.
 //
-// It does no I/O. Only the worker of its stream uses it, except that readers look at interleaved.
+// It does no I/O itself. Only the worker of its stream uses it, except that readers look at interleaved.
 type outlook struct {
 	// interleaved says that the stream's regions have also held many of its much later blocks.
 	interleaved atomic.Bool
