@@ -19,6 +19,7 @@ type coldDisk struct {
 	waits, fetched int               // reads that have waited for the device, and pages that hints have read
 	requests       int               // hints for which the device had to read
 	created        int               // files
+	stalled        chan struct{}     // loads wait until it is closed; may be nil
 }
 
 type coldPage struct {
@@ -50,6 +51,15 @@ func (d *coldDisk) forget() {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.cached, d.waits, d.fetched, d.requests = map[coldPage]bool{}, 0, 0, 0
+}
+
+// stallLoads makes loads wait until resume is called.
+func (d *coldDisk) stallLoads() (resume func()) {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	stalled := make(chan struct{})
+	d.stalled = stalled
+	return func() { close(stalled) }
 }
 
 // pages returns how many are in memory.
@@ -117,6 +127,12 @@ func (f *coldFile) fetch(off, length int64) (pages int) {
 func (f *coldFile) Prefetch(off, length int64) { f.fetch(off, length) }
 
 func (f *coldFile) Load(off, length int64) (brought bool, err error) {
+	f.disk.mu.Lock()
+	stalled := f.disk.stalled
+	f.disk.mu.Unlock()
+	if stalled != nil {
+		<-stalled
+	}
 	return f.fetch(off, length) > 0, nil
 }
 

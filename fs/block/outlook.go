@@ -41,10 +41,12 @@ const (
 // The beginning of a stream stays in memory, because it may be read again. Beyond that, the stream frees the regions that it has brought
 // there itself, so that it does not evict the blocks of other volumes.
 //
-// It does no I/O itself. Only the worker of its stream uses it, except that readers look at interleaved.
+// It does no I/O itself. Only the worker of its stream uses it, except for its atomic fields.
 type outlook struct {
 	// interleaved says that the stream's regions have also held many of its much later blocks.
 	interleaved atomic.Bool
+	// missedEnd is the end of the stream's furthest read that was not in memory.
+	missedEnd atomic.Uint64
 
 	prepaid  int // claims in a row whose blocks were all in regions of earlier ones
 	searched scstore.Extent
@@ -95,6 +97,10 @@ func (o *outlook) claim(locs []loc) (claimed []region) {
 	}
 	return claimed
 }
+
+// overtaken reports whether the stream's reads have gone to the device beyond a block. If the worker finds that block in memory, they have
+// most likely brought it there themselves.
+func (o *outlook) overtaken(block uint64) bool { return block < o.missedEnd.Load() }
 
 // brought records that a region was not in memory before the stream has loaded it. The first keepBytes of these stay there.
 func (o *outlook) brought(r region, keepBytes int64) {

@@ -88,7 +88,7 @@ func (t *Table) readRun(view uint32, first uint64, p []byte, gaps []scstore.Piec
 				try := now || !waiting && (i+n < len(locs) || t.streams.suspected.Load())
 				ok, err = t.store.readData(t.ID, uint64(extent.First), locs[i], part, try)
 				if err == nil && !ok {
-					t.streams.missed(first)
+					t.streams.missed(first, uint64(len(locs)))
 				}
 				if err == nil && !ok && !now {
 					t.store.prefetchAll(locs[i:])

@@ -15,9 +15,10 @@ import (
 const (
 	// maxStreams are followed in each table. A random read takes the place of the one that was used longest ago.
 	maxStreams = 8
-	// A read continues a stream if it begins within streamSlack of its end. Concurrent requests overtake each other,
-	// and a base sees only the parts that its clone lacks.
+	// A read continues a stream if it begins within streamSlack of its end, because a base sees only the parts that its clone lacks.
 	streamSlack = 1 << 20 / scstore.BlockSize
+	// The requests of a deep queue overtake each other. So the slack grows with the stream, by up to maxOvertaken times a read's size.
+	maxOvertaken = 32
 	// A stream counts after minStreamReads reads that have advanced it, and minStreamBlocks.
 	minStreamReads  = 3
 	minStreamBlocks = 128 << 10 / scstore.BlockSize
@@ -61,11 +62,20 @@ type sequence struct {
 	moveAt  uint64
 }
 
-func (q *sequence) near(first uint64) bool {
-	return q.reads > 0 && first+2*streamSlack >= q.end && first <= q.end+streamSlack
+func (q *sequence) near(first, count uint64) bool {
+	slack := streamSlack + min(q.blocks, maxOvertaken*count)
+	return q.reads > 0 && first+streamSlack+slack >= q.end && first <= q.end+slack
 }
 
 func (q *sequence) counts() bool { return q.reads >= minStreamReads && q.blocks >= minStreamBlocks }
+
+// missed records that a read with this end was not in memory.
+func (q *sequence) missed(end uint64) {
+	q.cold = true
+	if q.outlook != nil && end > q.outlook.missedEnd.Load() {
+		q.outlook.missedEnd.Store(end)
+	}
+}
 
 // next returns the job that reads ahead now, which is mostly empty. It waits until the blocks are a good part of the distance, so that
 // hints are large.
@@ -116,7 +126,7 @@ type streams struct {
 func (s *streams) read(first, count uint64, queues *aheadQueues) aheadJob {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	q := s.find(first)
+	q := s.find(first, count)
 	s.clock++
 	q.used = s.clock
 	if end := first + count; end > q.end {
@@ -131,14 +141,14 @@ func (s *streams) read(first, count uint64, queues *aheadQueues) aheadJob {
 }
 
 // find returns the stream that a read continues, or a new one. mu is held.
-func (s *streams) find(first uint64) *sequence {
+func (s *streams) find(first, count uint64) *sequence {
 	if s.all == nil {
 		s.all = new([maxStreams]sequence)
 	}
 	oldest := &s.all[0]
 	for i := range s.all {
 		q := &s.all[i]
-		if q.near(first) {
+		if q.near(first, count) {
 			return q
 		}
 		if q.used < oldest.used {
@@ -150,15 +160,15 @@ func (s *streams) find(first uint64) *sequence {
 }
 
 // missed records that a read was not in memory.
-func (s *streams) missed(first uint64) {
+func (s *streams) missed(first, count uint64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.all == nil {
 		return
 	}
 	for i := range s.all {
-		if q := &s.all[i]; q.near(first) {
-			q.cold = true
+		if q := &s.all[i]; q.near(first, count) {
+			q.missed(first + count)
 		}
 	}
 }
@@ -217,7 +227,7 @@ func (s *Store) fetch(j aheadJob, locs []loc) {
 	slices.Sort(locs) // neighbours in a segment share a hint
 	s.prefetchAll(locs)
 	for _, r := range whole {
-		if s.load(r) {
+		if s.load(r) || j.outlook.overtaken(j.first) {
 			j.outlook.brought(r, s.opts.streamCacheBytes)
 		}
 	}

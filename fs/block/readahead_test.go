@@ -120,3 +120,60 @@ func TestReadAhead_ALongStreamFreesOnlyWhatItHasBrought(t *testing.T) {
 		}
 	})
 }
+
+// shuffledStream returns the first blocks of a stream's requests, of which each depth in a row arrive in any order.
+func shuffledStream(requests, request uint64, depth int) (firsts []uint64) {
+	rng := rand.New(rand.NewPCG(3, 3))
+	for n := uint64(0); n < requests; n += uint64(depth) {
+		for _, k := range rng.Perm(depth) {
+			firsts = append(firsts, (n+uint64(k))*request)
+		}
+	}
+	return firsts
+}
+
+func TestStreams_RequestsThatOvertakeEachOtherAreOneStream(t *testing.T) {
+	const request, requests, depth = 256, 1024, 16
+	var s streams
+	for _, first := range shuffledStream(requests, request, depth) {
+		s.read(first, request, new(aheadQueues))
+	}
+	if q := s.find(requests*request, request); q.used != s.clock || q.blocks < requests*request/depth {
+		t.Errorf("the last stream was advanced by %d of %d blocks", q.blocks, requests*request)
+	}
+}
+
+func TestStreams_LargeRandomReadsAreNotReadAhead(t *testing.T) {
+	const request, reads, places = 256, 4096, 1024
+	var s streams
+	var ahead uint64
+	rng := rand.New(rand.NewPCG(4, 4))
+	for range reads {
+		first := rng.Uint64N(places) * request
+		ahead += s.read(first, request, new(aheadQueues)).count
+		s.missed(first, request)
+	}
+	if ahead > reads*request/10 {
+		t.Errorf("%d blocks were read ahead for %d", ahead, reads*request)
+	}
+}
+
+func TestReadAhead_AStreamThatOvertakesItsWorkerFreesItsPagesToo(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const blocks, kept, burst = 32768, 2048, 4 * maxAheadBlocks
+		s, d := openCold(t, Options{streamCacheBytes: kept * scstore.BlockSize})
+		tab := mustCreate(t, s, CreateOptions{ID: testID(1), SizeBytes: blocks * scstore.BlockSize})
+		writeRun(t, tab, 0, blocks, 1)
+		d.forget()
+		for first := uint64(0); first < blocks; first += burst {
+			resume := d.stallLoads()
+			readStream(t, tab, first, burst, 1)
+			resume()
+			synctest.Wait()
+		}
+		// The stream's last move of its horizon was at the half or later.
+		if most := blocks/2 + 2*kept; d.pages() > most {
+			t.Errorf("%d pages are in memory, want at most %d", d.pages(), most)
+		}
+	})
+}
