@@ -77,15 +77,12 @@ func export(ctx context.Context, e *cli.Env, kind api.Kind, name, file string, f
 		if err := checkSource(ctx, e, c, kind, name); err != nil {
 			return err
 		}
-		tmp, err := os.CreateTemp(filepath.Dir(file), ".scstore-*.partial")
+		tmp, err := createPartial(filepath.Dir(file))
 		if err != nil {
 			return fmt.Errorf("export to %q: %v: %w", file, errors.Unwrap(err), scstore.ErrInvalid)
 		}
-		defer func() {
-			_ = tmp.Close()           // Sync has returned any relevant error
-			_ = os.Remove(tmp.Name()) // renamed already, if all went well
-		}()
-		if err := fetchExport(ctx, e, c, &out, tmp); err != nil {
+		defer tmp.discard()
+		if err := fetchExport(ctx, e, c, &out, tmp.File); err != nil {
 			return err
 		}
 		return publishFile(tmp, file, force)
@@ -146,15 +143,18 @@ func fileError(err error) error {
 }
 
 // publishFile gives a complete file its name, durably.
-func publishFile(tmp *os.File, file string, force bool) error {
+func publishFile(tmp *partialFile, file string, force bool) error {
 	if err := tmp.Chmod(0o666 &^ umask()); err != nil {
+		return fmt.Errorf("export to %q: %w", file, err)
+	}
+	if err := tmp.link(); err != nil {
 		return fmt.Errorf("export to %q: %w", file, err)
 	}
 	place := os.Rename
 	if !force {
 		place = os.Link // fails if the name exists
 	}
-	switch err := place(tmp.Name(), file); {
+	switch err := place(tmp.path, file); {
 	case errors.Is(err, os.ErrExist):
 		return fmt.Errorf("export to %q: the file: %w", file, scstore.ErrExists)
 	case err != nil && !force:
@@ -162,7 +162,7 @@ func publishFile(tmp *os.File, file string, force bool) error {
 		if err := cli.CheckTarget(file, false); err != nil {
 			return fmt.Errorf("export to %q: %w", file, err)
 		}
-		if err := os.Rename(tmp.Name(), file); err != nil {
+		if err := os.Rename(tmp.path, file); err != nil {
 			return fmt.Errorf("export to %q: %w", file, err)
 		}
 	case err != nil:
