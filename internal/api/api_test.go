@@ -399,6 +399,24 @@ func TestExport_FailureInTheMiddleIsAnErrorNotAShortFile(t *testing.T) {
 	}
 }
 
+func TestExport_AnInterruptionIsNeitherDamageNorAStoppingHost(t *testing.T) {
+	for want, interrupt := range map[error]func() error{
+		scstore.ErrBusy:        func() error { return scstore.ErrClosed },
+		scstore.ErrUnreachable: func() error { panic(http.ErrAbortHandler) }, // ends the connection, as a crash does
+	} {
+		m := newMemory()
+		c, _ := serve(t, m)
+		if _, err := importBytes(t.Context(), c, "i", pattern(4<<20)); err != nil {
+			t.Fatal(err)
+		}
+		m.failAt, m.readErr = 3<<20, interrupt
+		err := c.Export(t.Context(), api.KindImage, "i", "", func(int64) error { return nil }, func(api.Frame) error { return nil })
+		if !errors.Is(err, want) || errors.Is(err, scstore.ErrCorrupt) || errors.Is(err, scstore.ErrClosed) {
+			t.Errorf("got %v, want %v", err, want)
+		}
+	}
+}
+
 func TestStreams_MoreThanTheLimitAreBusy(t *testing.T) {
 	m := newMemory()
 	m.began = make(chan struct{}, api.MaxStreams*3/4)

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/http"
 	"net/url"
 	"reflect"
@@ -253,6 +254,10 @@ func (c *Client) Export(ctx context.Context, kind Kind, name, since string, begi
 func (c *Client) exportError(ctx context.Context, name string, err error) error {
 	if ctx.Err() != nil {
 		return fmt.Errorf("export %q: %w", name, context.Cause(ctx))
+	}
+	if _, lost := errors.AsType[*net.OpError](err); lost || errors.Is(err, errCut) {
+		return scstore.Hint(fmt.Errorf("export %q: the connection to %s has ended early: %w", name, c.addr.Place(), scstore.ErrUnreachable),
+			"check that the host is running, then export again")
 	}
 	return err
 }

@@ -138,6 +138,10 @@ func (s *Server) export(w http.ResponseWriter, r *http.Request, req exporting) {
 		if err == nil {
 			err = out.End()
 		}
+		if errors.Is(err, scstore.ErrClosed) && ctx.Err() == nil { // the code "closed" would say that the host is stopping
+			err = scstore.Hint(fmt.Errorf("the volume was closed on this host, for example by a move: %w", scstore.ErrBusy),
+				"export it again")
+		}
 		if err != nil {
 			err = fmt.Errorf("export %q: %w", name, err)
 		}

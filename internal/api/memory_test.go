@@ -41,6 +41,7 @@ type memory struct {
 	begun   int
 	fail    error
 	failAt  int64         // a write at or beyond this offset fails with ErrNoSpace, if it is not 0
+	readErr func() error  // gives the error of a read beyond failAt; nil: ErrCorrupt
 	began   chan struct{} // gets a token for each import that begins, if it is not nil
 	placed  api.Placement // argument of SetPlacement
 	mounted string
@@ -216,18 +217,22 @@ func (m *memory) OpenSource(ctx context.Context, kind api.Kind, name string) (ap
 	if _, err := m.Get(ctx, kind, name); err != nil {
 		return nil, err
 	}
-	return &memorySource{m.content[name], m.failAt}, nil
+	return &memorySource{m.content[name], m.failAt, m.readErr}, nil
 }
 
 type memorySource struct {
 	data   []byte
 	failAt int64
+	err    func() error
 }
 
 func (s *memorySource) Size() int64 { return int64(len(s.data)) }
 
 func (s *memorySource) ReadAt(p []byte, off int64, holes []scstore.Range) ([]scstore.Range, error) {
 	if s.failAt > 0 && off+int64(len(p)) > s.failAt {
+		if s.err != nil {
+			return holes, s.err()
+		}
 		return holes, scstore.Hint(fmt.Errorf("read at %d: %w", off, scstore.ErrCorrupt), "repair it")
 	}
 	copy(p, s.data[off:])

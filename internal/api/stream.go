@@ -309,10 +309,13 @@ func (s *StreamReader) readData(h FrameHeader) ([]byte, error) {
 	return data, nil
 }
 
+// errCut ends a stream whose sender has not ended it.
+var errCut = fmt.Errorf("read stream: it is incomplete: %w", scstore.ErrCorrupt)
+
 // cutError converts an unexpected end of the input to an error of its own.
 func cutError(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return fmt.Errorf("read stream: it is incomplete: %w", scstore.ErrCorrupt)
+		return errCut
 	}
 	return fmt.Errorf("read stream: %w", err)
 }
