@@ -74,6 +74,7 @@ func (h *Host) openCluster(ctx context.Context, log *cluster.Cluster) (err error
 		h.Cleaner.Serve(ctx, func() { h.lost.See(log.Status().Groups, time.Now()) })
 	})
 	h.background(h.names.Serve)
+	h.background(h.names.ServeTouches)
 	h.background(h.keepOngoing)
 	h.loop.Add(h.enforcer.Task())
 	h.background(h.loop.Run)

@@ -8,6 +8,8 @@
 // On a host without others, a mount shows new files before the log has them (MakeSoon). Reads that
 // could miss them wait for the log.
 //
+// Writes that bypass the mount, such as those over NBD, set the modification time with Touch.
+//
 // A file that is open on this host outlives its last name: Open counts the uses of a file,
 // and Serve renews the inode's lease until the last one ends.
 //
@@ -59,13 +61,15 @@ type Catalog struct {
 	wake   chan struct{}      // has one token while closed is not empty
 	renew  chan struct{}      // has one token if the leases are due before their time
 
-	drafts drafts
+	drafts  drafts
+	touches *touches
 }
 
 // New returns the tree of a log.
 func New(log NameGroup, logger *slog.Logger) *Catalog {
 	return &Catalog{
 		log: log, logger: logger, opens: map[scstore.VolumeID]int{}, wake: make(chan struct{}, 1), renew: make(chan struct{}, 1),
+		touches: newTouches(),
 	}
 }
 
@@ -117,12 +121,16 @@ func (c *Catalog) Inode(id scstore.VolumeID) (inode scstore.Inode, err error) {
 	if inode, ok := c.drafts.draftOf(id); ok {
 		return inode, nil
 	}
+	touchedNs, touched := c.touches.timeOf(id) // first, because it may move to the log meanwhile
 	known := false
 	if err := c.view(func(s *meta.State) { inode, known = s.Inode(id) }); err != nil {
 		return inode, err
 	}
 	if !known {
 		return inode, meta.Result{Code: meta.CodeNoInode}.Err()
+	}
+	if touched {
+		inode.MtimeNs, inode.CtimeNs = touchedNs, max(touchedNs, inode.CtimeNs)
 	}
 	c.drafts.see(&inode)
 	return inode, nil
@@ -330,7 +338,15 @@ func (c *Catalog) SetAttr(ctx context.Context, change meta.SetAttr) (scstore.Ino
 	if err := c.awaitIn(ctx, change.ID); err != nil {
 		return scstore.Inode{}, err
 	}
-	if _, err := c.propose(ctx, change); err != nil {
+	var dated []scstore.VolumeID
+	if change.Set&(meta.AttrMtime|meta.AttrSize) != 0 {
+		dated = append(dated, change.ID)
+	}
+	propose := func() error {
+		_, err := c.propose(ctx, change)
+		return err
+	}
+	if err := c.touches.supersede(ctx, propose, dated...); err != nil {
 		return scstore.Inode{}, err
 	}
 	c.drafts.setTimes(change.ID)
@@ -375,6 +391,12 @@ func (c *Catalog) SetContent(ctx context.Context, id scstore.VolumeID, group scs
 // Wrote publishes the lengths and times of files that this host writes. Calls share log
 // entries. It returns once this host has applied the change.
 func (c *Catalog) Wrote(ctx context.Context, written ...meta.Written) error {
-	_, err := c.log.ProposeSoon(ctx, meta.GroupNamespace, meta.Wrote{Files: written})
-	return err
+	var ids []scstore.VolumeID
+	for _, file := range written {
+		ids = append(ids, file.ID)
+	}
+	return c.touches.supersede(ctx, func() error {
+		_, err := c.log.ProposeSoon(ctx, meta.GroupNamespace, meta.Wrote{Files: written})
+		return err
+	}, ids...)
 }

@@ -35,10 +35,7 @@ func (c *Catalog) Open(id scstore.VolumeID) (closed func(), err error) {
 // has no name, its lease has not been renewed since that process ended, so Serve does so at once.
 func (c *Catalog) Hold(id scstore.VolumeID) (closed func()) {
 	closed = c.count(id)
-	select {
-	case c.renew <- struct{}{}:
-	default:
-	}
+	signal(c.renew)
 	return closed
 }
 
@@ -81,10 +78,7 @@ func (c *Catalog) reportClosed(id scstore.VolumeID) {
 		return
 	}
 	c.closed = append(c.closed, id)
-	select {
-	case c.wake <- struct{}{}:
-	default:
-	}
+	signal(c.wake)
 }
 
 // Serve renews the leases of open files without a name, and reports when they are closed,

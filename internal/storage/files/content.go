@@ -54,7 +54,8 @@ type content struct {
 	synced   atomic.Uint64           // marks of which this is durable
 	dated    atomic.Uint64           // marks at the last saveTime
 
-	attributes atomic.Pointer[meta.SetAttr] // of a new file, not published; changed while turn is held
+	attributes   atomic.Pointer[meta.SetAttr] // of a new file, not published; changed while turn is held
+	inodeMtimeNs int64                        // when the volume was opened; guarded by turn
 
 	file    atomic.Pointer[file.File] // nil: no content yet; changed while mu is held
 	ctimeNs atomic.Int64              // of the latest change on this host
@@ -184,12 +185,25 @@ func (c *content) find(ctx context.Context, write, written bool) error {
 	if written {
 		c.sawChange(f.Trailer().MtimeNs)
 	} else {
-		f.SetMtime(inode.MtimeNs)
+		f.SetMtime(c.mtimeWith(use, inode))
 	}
-	if c.advancesTo(use) { // the inode does not change until the writer at the other host closes the file
+	if c.advancesTo(use) {
 		c.sawChange(nowNs())
 	}
+	c.inodeMtimeNs = inode.MtimeNs
 	return c.replace(use, f)
+}
+
+// mtimeWith returns the modification time for a new use. The inode lags behind a writer at another host, but the programs
+// that read the file here have to notice each change of its bytes. Precondition: c.turn is held.
+func (c *content) mtimeWith(next *Use, inode scstore.Inode) int64 {
+	switch {
+	case c.use == nil || !c.borrowed() || !next.Device.ReadOnly() || inode.MtimeNs != c.inodeMtimeNs:
+		return inode.MtimeNs
+	case c.advancesTo(next):
+		return nowNs()
+	}
+	return c.file.Load().Trailer().MtimeNs
 }
 
 // openContent opens the volume of an inode. That of a file has no length in it if it was promoted without a copy, or if a power loss

@@ -166,6 +166,18 @@ func (h *handle) AppendNoted(ctx context.Context, p []byte, off int64, note func
 	})
 }
 
+// Touched gives an open file the time of a write that has bypassed the mount, and makes the kernel read the file again.
+func (fs *FS) Touched(id fusefs.ID, mtimeNs int64) {
+	c := fs.opened(id)
+	if c == nil {
+		return
+	}
+	if f := c.file.Load(); f != nil {
+		f.SetMtime(mtimeNs)
+	}
+	fs.Invalidate(id)
+}
+
 // Invalidate makes the kernel forget the pages and attributes of a file soon, if it is open. It does not wait.
 func (fs *FS) Invalidate(id fusefs.ID) {
 	fs.mu.Lock()

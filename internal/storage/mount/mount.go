@@ -329,10 +329,10 @@ func (m *Point) Length(ctx context.Context, id scstore.VolumeID) (bytes int64, k
 	return a.Size, err == nil
 }
 
-// Invalidate tells the mount that a volume was written in another way.
-func (m *Point) Invalidate(id scstore.VolumeID) {
+// Touched tells the mount that a volume was written in another way.
+func (m *Point) Touched(id scstore.VolumeID, mtimeNs int64) {
 	if mounted := m.cached.Load(); mounted != nil {
-		mounted.Invalidate(id)
+		mounted.Touched(id, mtimeNs)
 	}
 }
 

@@ -25,7 +25,7 @@ type Machines interface {
 // Mount knows of writes that are not in a volume yet. *mount.Point says more.
 type Mount interface {
 	Settle(ctx context.Context, id scstore.VolumeID) error
-	Invalidate(id scstore.VolumeID)
+	Touched(id scstore.VolumeID, mtimeNs int64)
 	Length(ctx context.Context, id scstore.VolumeID) (bytes int64, known bool)
 	Programs(id scstore.VolumeID, uses []api.VolumeUser) []api.VolumeUser
 }

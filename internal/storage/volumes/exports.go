@@ -76,8 +76,11 @@ func (e *Exports) Open(ctx context.Context, name string) (nbd.Export, error) {
 		return e.lostExport(p, *lost), u.release()
 	}
 	var attach func() func(left, wrote bool)
-	if !device.ReadOnly() && !strings.HasPrefix(name, byID) { // the mount lets nobody write the disks of a VM
-		device, attach = besideMount{device, p.ID, e.Mount}, e.attach(ctx, p, name, u)
+	if !device.ReadOnly() {
+		device = &besideMount{Device: device, changed: func() { e.Mount.Touched(p.ID, e.Tree.Touch(p.ID)) }}
+	}
+	if !device.ReadOnly() && !strings.HasPrefix(name, byID) {
+		attach = e.attach(ctx, p, name, u)
 	} else if device.ReadOnly() && users.IsGuest(client) {
 		attach = e.attachReader(ctx, p, name, content)
 	}
@@ -96,6 +99,7 @@ func (e *Exports) Open(ctx context.Context, name string) (nbd.Export, error) {
 		Revoked:   older.ended, Gate: u.gate, Throttle: throttle, Standby: standby, Attach: attach,
 		Close: func() error {
 			done()
+			e.Tree.HastenTouch(p.ID)
 			return errors.Join(older.release(), u.release())
 		},
 	}, nil
@@ -288,23 +292,4 @@ func (e *Exports) changed(ctx context.Context, p place, since string, off, lengt
 		upTo(end, scstore.RangeHole)
 	}
 	return dst, nil
-}
-
-// besideMount is a device whose volume may be in the page cache of the mount.
-type besideMount struct {
-	blockdev.Device
-	id    scstore.VolumeID
-	mount Mount
-}
-
-// Publish also tells the mount of the writes.
-func (d besideMount) Publish() error {
-	d.mount.Invalidate(d.id)
-	return d.Device.Publish()
-}
-
-// Flush includes Publish.
-func (d besideMount) Flush(ctx context.Context) error {
-	d.mount.Invalidate(d.id)
-	return d.Device.Flush(ctx)
 }

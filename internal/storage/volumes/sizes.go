@@ -40,10 +40,11 @@ func (sz *sizes) trailer(ctx context.Context, id scstore.VolumeID, open func(blo
 	return f.Trailer(), nil
 }
 
-// wentBack writes the length of a file's content to its inode, after the content went back to an
-// earlier position.
+// wentBack writes the length and the time of a file's content to its inode, after the content went back to an
+// earlier position. A disk has neither in its content, and gets the current time.
 func (sz *sizes) wentBack(ctx context.Context, p place) {
 	if p.SizeBytes != file.Capacity {
+		sz.touch(p.ID)
 		return
 	}
 	open := file.OpenOrEmpty // it may have gone back to before its first length

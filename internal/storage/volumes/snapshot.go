@@ -214,6 +214,7 @@ func (sn *Snapshots) rollback(ctx context.Context, name string, o api.RemoveOpti
 		return out, err
 	}
 	sn.sizes.wentBack(ctx, p)
+	sn.touch(p.ID) // the time in a file's content knows nothing of writes over NBD
 	sn.Logger.Info("volume rolled back", "volume", p.Name, "volume_id", p.ID, "snapshot", p.snap.Name, "bytes", out.LostBytes)
 	return out, notSecured(sn.Protection.Securer.Secure(ctx, p.ID, p.group))
 }
