@@ -19,6 +19,7 @@ var (
 func TestDocs_CommandsAndFlagsExist(t *testing.T) {
 	paths, _ := filepath.Glob("../../docs/*.md")
 	root, checked := newRoot(&cli.Env{}), 0
+	root.InitDefaultHelpCmd()
 	for _, path := range append(paths, "../../README.md", "../../CHANGELOG.md") {
 		text, err := os.ReadFile(path)
 		if err != nil {

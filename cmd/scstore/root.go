@@ -28,7 +28,7 @@ func run(ctx context.Context, args []string, e *cli.Env) int {
 	root.SetIn(e.Stdin)
 	root.SetOut(e.Stdout)
 	root.SetErr(e.Stderr)
-	err := root.ExecuteContext(ctx)
+	err := cli.Execute(ctx, root)
 	if err == nil {
 		err = e.Stdout.Err()
 	}
@@ -57,21 +57,8 @@ It also serves the disks as block devices over NBD, and as files.
   scstore vm create NAME --image IMAGE     create a virtual machine from the image
   scstore vm start NAME                    start the virtual machine
 
-  scstore host token --site SITE           create a token that lets a new host join
-  scstore setup --join TOKEN               join the cluster; run this on the new host
-  scstore placement set / --copies 2       keep every disk at two sites
-  scstore vm migrate NAME --to SITE        move a running VM to another site
-
-  scstore volume create NAME --from IMAGE  create a disk for another hypervisor
-  scstore nbd url NAME                     print its URL for qemu, nbdcopy and others
-  scstore volume move NAME --to SITE       hand the volume over to another site
-  scstore mount DIR                        mount all volumes and images as files
-  scstore serve --dir DIR                  run a host in the foreground, without the service
-
 Commands connect to the host given by --host, SCSTORE_API or scstore login, in that order.
-The default is unix:` + filepath.Join(cli.DefaultDir, cli.APISocket) + `.
-
-` + cli.ExitHelp(),
+The default is unix:` + filepath.Join(cli.DefaultDir, cli.APISocket) + `.`,
 		Args:              cli.NoArgs,
 		RunE:              func(cmd *cobra.Command, _ []string) error { return cmd.Help() },
 		SilenceErrors:     true,
@@ -79,25 +66,33 @@ The default is unix:` + filepath.Join(cli.DefaultDir, cli.APISocket) + `.
 		CompletionOptions: cobra.CompletionOptions{HiddenDefaultCmd: false},
 	}
 	root.SetFlagErrorFunc(cli.FlagError)
-	cli.SetUsage(root)
 	f := root.PersistentFlags()
 	f.StringVar(&e.Host, "host", "", "the host's API: unix:/path, host:port or https://host:port[#AUTHORITY] (env SCSTORE_API)")
 	f.BoolVar(&e.JSON, "json", false, "print results and errors as JSON")
 	f.BoolVarP(&e.Quiet, "quiet", "q", false, "print only errors on standard error")
 	e.Timeout = retry.DefaultLimit
 	flags.DurationVar(f, &e.Timeout, "timeout", "how long to wait for a leader or for a host that does not answer, such as 30s or 2m")
-	root.AddCommand(
-		serve.NewSetup(e), serve.NewServe(e), serve.NewClaim(), serve.NewKeepMount(),
-		monitor.NewStatus(e), monitor.NewTop(e), monitor.NewDoctor(e), monitor.NewSupport(e), monitor.NewScrub(e),
-		monitor.NewJob(e), monitor.NewEvents(e), monitor.NewBench(e), monitor.NewBareLoop(),
-		cluster.NewCluster(e), cluster.NewSite(e), cluster.NewHost(e), cluster.NewLogin(e), cluster.NewLogout(e),
-		cluster.NewUser(e), cluster.NewUserToken(e), cluster.NewProject(e),
-		volumes.NewGC(e), volumes.NewDF(e), volumes.NewImage(e), volumes.NewVolume(e), volumes.NewSnapshots(e),
-		volumes.NewNBD(e), volumes.NewLibvirt(e), volumes.NewMount(e), volumes.NewUmount(e), volumes.NewTrash(e),
-		policies.NewPlacement(e), policies.NewHistory(e), policies.NewBackup(e), policies.NewLimit(e),
-		networks.NewNet(e),
-		vms.NewVM(e), vms.NewSchedule(e), vms.NewSim(e),
-		cli.NewManual(), newVersion(e),
-	)
+	cli.AddSubjects(root, subjects(e)...)
+	root.AddCommand(cli.NewExitCodes(), cli.NewManual(), serve.NewClaim(), serve.NewKeepMount(), monitor.NewBareLoop())
+	cli.SetUsage(root)
 	return root
+}
+
+// subjects returns the commands that the help lists, in its order.
+func subjects(e *cli.Env) []cli.Subject {
+	subject := func(title string, commands ...*cobra.Command) cli.Subject {
+		return cli.Subject{Title: title, Commands: commands}
+	}
+	return []cli.Subject{
+		subject("Hosts and sites", serve.NewSetup(e), serve.NewServe(e), cluster.NewHost(e), cluster.NewSite(e), cluster.NewCluster(e)),
+		subject("Virtual machines", vms.NewVM(e), networks.NewNet(e), vms.NewSchedule(e), volumes.NewLibvirt(e)),
+		subject("Disks", volumes.NewImage(e), volumes.NewVolume(e), volumes.NewNBD(e), volumes.NewMount(e), volumes.NewUmount(e),
+			policies.NewLimit(e), volumes.NewDF(e), volumes.NewGC(e)),
+		subject("Protection", policies.NewPlacement(e), policies.NewHistory(e), volumes.NewSnapshots(e), volumes.NewTrash(e),
+			policies.NewBackup(e)),
+		subject("Monitoring", monitor.NewStatus(e), monitor.NewTop(e), monitor.NewEvents(e), monitor.NewJob(e), monitor.NewDoctor(e),
+			monitor.NewScrub(e), monitor.NewSupport(e)),
+		subject("Accounts", cluster.NewLogin(e), cluster.NewLogout(e), cluster.NewUser(e), cluster.NewUserToken(e), cluster.NewProject(e)),
+		subject("Tools", monitor.NewBench(e), vms.NewSim(e), newVersion(e)),
+	}
 }

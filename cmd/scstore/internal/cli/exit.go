@@ -6,6 +6,8 @@ import (
 	"fmt"
 	"strings"
 
+	"github.com/spf13/cobra"
+
 	"scstore"
 )
 
@@ -63,8 +65,12 @@ func ExitCode(err error) int {
 	return ExitFailure
 }
 
-// ExitHelp returns the table for the help text.
-func ExitHelp() string {
+// NewExitCodes returns the topic "scstore help exit-codes".
+func NewExitCodes() *cobra.Command {
+	return &cobra.Command{Use: "exit-codes", Short: "the exit codes of all commands", Long: exitHelp()}
+}
+
+func exitHelp() string {
 	var b strings.Builder
 	b.WriteString("Exit codes:\n")
 	for code := range 256 {

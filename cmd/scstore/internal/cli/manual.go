@@ -42,7 +42,7 @@ func writeManual(cmd *cobra.Command, dir string) error {
 		others = pageName(cmd.Parent()) + "(1)\n"
 	}
 	for _, child := range cmd.Commands() {
-		if !child.IsAvailableCommand() {
+		if !child.IsAvailableCommand() && !child.IsAdditionalHelpTopicCommand() {
 			continue
 		}
 		others += fmt.Sprintf("%-30s %s\n", pageName(child)+"(1)", child.Short)
