@@ -22,6 +22,7 @@ var layers = map[string][]string{
 	"internal/storage/sums":         {".", "internal/base/shell"},
 	"internal/base/receipt":         {},
 	"internal/base/order":           {},
+	"internal/base/plural":          {},
 	"internal/base/shell":           {},
 	"internal/base/userinput":       {"."},
 	"fs/block/disk":                 {".", "internal/base/invariant"},
@@ -297,6 +298,9 @@ var libraries = map[string][]string{
 	},
 }
 
+// everywhere is the package that all others may import, because any of them words messages.
+const everywhere = "internal/base/plural"
+
 func TestLayers_ImportsPointInward(t *testing.T) {
 	for _, f := range goFiles(t) {
 		allowed, placed := layers[f.pkg]
@@ -309,7 +313,7 @@ func TestLayers_ImportsPointInward(t *testing.T) {
 		}
 		for _, imported := range f.imports {
 			if pkg, inside := ours(imported); inside {
-				if !slices.Contains(allowed, pkg) && !slices.Contains(allowed, "*") {
+				if !slices.Contains(allowed, pkg) && !slices.Contains(allowed, "*") && pkg != everywhere {
 					t.Errorf("%s imports %s, which its layer does not allow", f.path, pkg)
 				}
 			} else if owners, listed := owners(imported); !listed {

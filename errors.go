@@ -23,7 +23,7 @@ var (
 	ErrClosed        = errors.New("closed")                   // the volume or store was closed
 	ErrPoisoned      = errors.New("poisoned by an I/O error") // unsynced writes were lost: restart replays from disk
 	ErrVersion       = errors.New("unsupported version")      // made by a newer scstore: use that version
-	ErrNoMajority    = errors.New("no majority")              // not applied: too few members of the group answer; retry
+	ErrNoMajority    = errors.New("no quorum")                // not applied: too few members of the group answer; retry
 	ErrRemoved       = errors.New("removed from the cluster") // the required host was removed: it never answers again
 	ErrDenied        = errors.New("not allowed")              // who asks has no role that allows it
 )

@@ -46,9 +46,9 @@ func openStopped(ctx context.Context, dir string, o ClusterOptions, groups []Gro
 	entries, err := os.ReadDir(dir)
 	switch {
 	case errors.Is(err, os.ErrNotExist):
-		return nil, lostLog(fmt.Errorf("the folder %q is missing: %w", dir, scstore.ErrCorrupt))
+		return nil, lostLog(fmt.Errorf("the directory %q is missing: %w", dir, scstore.ErrCorrupt))
 	case err == nil && len(entries) == 0:
-		return nil, lostLog(fmt.Errorf("the folder %q is empty: %w", dir, scstore.ErrCorrupt))
+		return nil, lostLog(fmt.Errorf("the directory %q is empty: %w", dir, scstore.ErrCorrupt))
 	case err != nil:
 		return nil, err
 	}

@@ -338,7 +338,7 @@ func logPanic(cause any) error {
 // same replica id: this member would vote twice.
 func lostLog(err error) error { return scstore.Hint(err, "%s", lostHint) }
 
-const lostHint = "restore the raft folder to its state when this host last stopped; if you cannot, " + leaveHint
+const lostHint = "restore the raft directory to its state when this host last stopped; if you cannot, " + leaveHint
 
 // enter admits a call into the library, which does not support calls after its end. The
 // caller must call leave afterwards.

@@ -32,8 +32,8 @@ const (
 func refuseSettingsFiles() error {
 	for _, name := range []string{"dragonboat-soft-settings.json", "dragonboat-hard-settings.json"} {
 		if _, err := os.Lstat(name); err == nil {
-			err := fmt.Errorf("file %q in the current folder changes the raft log's constants: %w", name, scstore.ErrInvalid)
-			return scstore.Hint(err, "remove the file, or start scstore in another folder")
+			err := fmt.Errorf("file %q in the current directory changes the raft log's constants: %w", name, scstore.ErrInvalid)
+			return scstore.Hint(err, "remove the file, or start scstore in another directory")
 		}
 	}
 	return nil
@@ -146,7 +146,7 @@ func adoptLog(under vfs.FS, dir string, names []string) error {
 		}
 	}
 	if len(former) > 1 {
-		return lostLog(fmt.Errorf("folders %q, want one: %w", former, scstore.ErrCorrupt))
+		return lostLog(fmt.Errorf("directories %q, want one: %w", former, scstore.ErrCorrupt))
 	}
 	if len(former) == 1 && former[0] != hostname {
 		if err := under.Rename(under.PathJoin(dir, former[0]), under.PathJoin(dir, hostname)); err != nil {

@@ -110,7 +110,7 @@ func (c *Cluster) allPlaced() bool {
 	return true
 }
 
-var errNotPlaced = fmt.Errorf("the folder was moved: no snapshot to send yet: %w", scstore.ErrBusy)
+var errNotPlaced = fmt.Errorf("the directory was moved: no snapshot to send yet: %w", scstore.ErrBusy)
 
 // gate is a transport that refuses to send snapshots while one of them may have a wrong
 // path. The library retries.

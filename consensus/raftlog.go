@@ -140,8 +140,8 @@ func (l raftLogger) Panicf(format string, args ...any) {
 
 // leaveHint says how to replace a host whose log is unusable. The old folder is kept,
 // because it may have the only copy of some data.
-const leaveHint = "keep the whole folder, and at another host promote this host's volumes (scstore volume promote), " +
-	"remove this host (scstore host remove), and join with an empty folder"
+const leaveHint = "keep the whole data directory, and at another host promote this host's volumes (scstore volume promote), " +
+	"remove this host (scstore host remove), and join with an empty data directory"
 
 // replaceHint says what to do with a host whose history differs from that of the others.
-const replaceHint = "if the folder was restored from an older copy, put the newer one back; otherwise " + leaveHint
+const replaceHint = "if the data directory was restored from an older copy, put the newer one back; otherwise " + leaveHint

@@ -38,7 +38,7 @@ func verifySnapshots(dir string) error {
 		if errno, ok := errors.AsType[syscall.Errno](err); ok && errno != syscall.ENOENT {
 			return err
 		} else if err != nil {
-			return lostLog(fmt.Errorf("folder %q of the log is damaged: %v: %w", folder, err, scstore.ErrCorrupt))
+			return lostLog(fmt.Errorf("directory %q of the log is damaged: %v: %w", folder, err, scstore.ErrCorrupt))
 		}
 	}
 	return nil

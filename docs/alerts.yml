@@ -14,7 +14,7 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} has no majority"
+          summary: "{{ $labels.instance }} has no quorum"
           description: Start the hosts that scstore host ls shows as not reachable.
       - alert: ScstoreVolumeStalled
         expr: scstore_volume_stalled == 1
@@ -57,7 +57,7 @@ groups:
         for: 30m
         labels: {severity: warning}
         annotations:
-          summary: "The loss of one site would leave no majority"
+          summary: "The loss of one site would leave no quorum"
           description: scstore status says what to add.
       - alert: ScstoreVolumeDegraded
         expr: scstore_volume_degraded == 1
@@ -100,7 +100,7 @@ groups:
         labels: {severity: warning}
         annotations:
           summary: "The certificate of {{ $labels.instance }} was not renewed"
-          description: That needs a majority with the same time. See scstore doctor.
+          description: That needs a quorum with the same time. See scstore doctor.
       - alert: ScstoreHistoryNotKept
         expr: scstore_history_problems > 0
         for: 5m

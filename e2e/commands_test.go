@@ -85,7 +85,7 @@ func TestCommands_WithoutAMajorityAndDuringAnElection(t *testing.T) {
 	}
 	wg.Wait()
 	out, err := s.Run(t.Context(), "a", "doctor")
-	if exitCode(err) != 20 || strings.Count(out, "no majority since") != 1 {
+	if exitCode(err) != 20 || strings.Count(out, "no quorum since") != 1 {
 		t.Errorf("doctor without a majority: %s, %v", out, err)
 	}
 	goesOn()

@@ -424,7 +424,7 @@ func TestMount_DoctorTellsIfAStartCannotRestoreIt(t *testing.T) {
 	s, dir, at := mounted(t)
 	check(t, s.Stop())
 	check(t, os.Remove(at))
-	if said, _ := serve(t, dir).Run(t.Context(), "doctor"); !strings.Contains(said, "no such folder") {
+	if said, _ := serve(t, dir).Run(t.Context(), "doctor"); !strings.Contains(said, "no such directory") {
 		t.Errorf("doctor says:\n%s", said)
 	}
 }

@@ -277,7 +277,7 @@ func TestPage_SaysThatAMachineHasNoCopy(t *testing.T) {
 	b.lacks("main", "All is well", "The cluster survives")
 	b.sees("main", "no second copy")
 	b.lacks("main", "scstore ")
-	b.sees("main", "A majority of the voters is left after the loss of any one site")
+	b.sees("main", "A quorum is left after the loss of any one site")
 	b.look("no-copy")
 	b.press("VMs", "web1")
 	b.sees("main", "all of it is lost; no other host has a copy")

@@ -101,7 +101,7 @@ func TestWatching_ShowsAMachineAndThenLostSites(t *testing.T) {
 	}
 	testkit.Eventually(t, "the host is alive and not ready, and status says first what to do", func() bool {
 		return askAPI(t, s, "a", "/healthz") == "ok\n200" && askAPI(t, s, "a", "/readyz") == "not ready\n503" &&
-			regexp.MustCompile(`^problem +no majority.*\nwhat to do +start the hosts`).MatchString(at(t, s, "a", "status"))
+			regexp.MustCompile(`^problem +no quorum.*\nwhat to do +start the hosts`).MatchString(at(t, s, "a", "status"))
 	})
 	check(t, s.Kill("a"))
 	ended()

@@ -63,7 +63,7 @@ func (h *host) tickScheduler() {
 		return
 	}
 	if w.count.Scheduled++; !w.quorum(h) {
-		w.fail("%s moves the VM without a majority", h.disk)
+		w.fail("%s moves the VM without a quorum", h.disk)
 	}
 	from, to := w.hostOf(meta.DiskID(plan.Due.Moves[0].From)), w.hostOf(meta.DiskID(plan.Due.Moves[0].To))
 	w.say("the scheduler moves the VM to %s: %s", to.disk, plan.Due.Reason)

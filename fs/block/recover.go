@@ -198,7 +198,7 @@ func (r *recovery) findRoot() error {
 				return nil
 			}
 			return scstore.Hint(fmt.Errorf("recover: checkpoint %d: %w", n, errors.Join(err, scstore.ErrCorrupt)),
-				"restore the segments and index folders from the same backup; nothing was changed")
+				"restore the segments and index directories from the same backup; nothing was changed")
 		}
 	}
 	return nil
@@ -321,7 +321,7 @@ func (r *recovery) load() error {
 	for _, g := range r.found {
 		if g.first != nil && g.first.stream == streamLog && g.first.incarnation > root.incarnation {
 			return scstore.Hint(fmt.Errorf("recover: checkpoint %d is older than the log in segment %s: %w", root.checkpoint, g.name, scstore.ErrCorrupt),
-				"restore the segments and index folders from the same backup; nothing was changed")
+				"restore the segments and index directories from the same backup; nothing was changed")
 		}
 	}
 	for _, n := range root.runs {

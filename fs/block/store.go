@@ -96,7 +96,7 @@ type rootIndex interface {
 
 func (o Options) withDefaults() (Options, error) {
 	if o.FS == nil || o.IndexDir == "" && o.index == nil {
-		return o, fmt.Errorf("open store: no folder: %w", scstore.ErrInvalid)
+		return o, fmt.Errorf("open store: no directory: %w", scstore.ErrInvalid)
 	}
 	u, err := o.FS.Usage()
 	if err != nil {

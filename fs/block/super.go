@@ -93,7 +93,7 @@ func openSuperblock(o Options) (superblock, error) {
 		return b, scstore.Hint(fmt.Errorf("open store: the segments are gone, or cannot be read: %w", scstore.ErrCorrupt),
 			"restore the segments of this store from a backup; nothing was changed")
 	case errors.Is(err, scstore.ErrCorrupt):
-		return b, scstore.Hint(fmt.Errorf("open store: %w", err), "restore the file %q in the segments folder from a backup; nothing was changed", superName)
+		return b, scstore.Hint(fmt.Errorf("open store: %w", err), "restore the file %q in the segments directory from a backup; nothing was changed", superName)
 	case err != nil:
 		return b, err
 	}
@@ -121,7 +121,7 @@ func (s *survey) checkOwner(want, super scstore.StoreID) error {
 	switch {
 	case super != want && len(s.stores) > 0:
 		return scstore.Hint(fmt.Errorf("open store: the superblock is that of store %s, not of %s: %w", super, want, scstore.ErrInvalid),
-			"move the file %q out of the segments folder: it is rebuilt at the next start; nothing was changed", superName)
+			"move the file %q out of the segments directory: it is rebuilt at the next start; nothing was changed", superName)
 	case super != want:
 		return scstore.Hint(fmt.Errorf("open store: the segments are those of store %s, not of %s: %w", super, want, scstore.ErrInvalid),
 			"restore these files from the same backup of this host; nothing was changed")

@@ -44,7 +44,7 @@ func ParseAddr(s string) (Addr, error) {
 		if len(abs) > MaxSocketPath {
 			return Addr{}, scstore.Hint(
 				fmt.Errorf("socket path of %d bytes, at most %d are possible: %w", len(abs), MaxSocketPath, scstore.ErrInvalid),
-				"choose a folder with a shorter path, or move the sockets with the settings api and nbd (--api and --nbd)")
+				"choose a directory with a shorter path, or move the sockets with the settings api and nbd (--api and --nbd)")
 		}
 		return Addr{Network: "unix", Address: abs}, nil
 	}

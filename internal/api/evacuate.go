@@ -10,6 +10,7 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"scstore"
+	"scstore/internal/base/plural"
 )
 
 // MaxParallelMoves is how many VMs of an evacuation move at once, at most.
@@ -30,7 +31,8 @@ func (e *Evacuation) Err() error {
 	if len(stayed) == 0 {
 		return nil
 	}
-	return scstore.Hint(fmt.Errorf("%d of %d virtual machines stay at %s: virtual machine %q: %w", len(stayed), len(e.VMs), e.From, stayed[0].VM, stayed[0].Error.Err()),
+	some := fmt.Sprintf("%d of %s", len(stayed), plural.Count(len(e.VMs), "virtual machine"))
+	return scstore.Hint(fmt.Errorf("%s stayed at %s: virtual machine %q: %w", some, e.From, stayed[0].VM, stayed[0].Error.Err()),
 		"fix the cause, and repeat the command to move the remaining VMs")
 }
 

@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"scstore"
+	"scstore/internal/base/plural"
 )
 
 // Schedule is the plan for the VMs.
@@ -221,7 +222,8 @@ func (d *DrainReport) Err() error {
 			return scstore.Hint(err, "%s", hint)
 		}
 	} else if len(d.Left) > 0 && !d.DryRun { // a host of an earlier release
-		err = fmt.Errorf("%d volumes and images depend on %s, such as %s: %w", len(d.Left), d.Host, strings.Join(d.Left[:min(len(d.Left), 3)], ", "), scstore.ErrBusy)
+		left := plural.Phrase(len(d.Left), "volume or image depends", "volumes and images depend")
+		err = fmt.Errorf("%s on %s, such as %s: %w", left, d.Host, strings.Join(d.Left[:min(len(d.Left), 3)], ", "), scstore.ErrBusy)
 	}
 	if err != nil {
 		return scstore.Hint(err, "keep the host running if you can, fix the cause, and repeat the command")

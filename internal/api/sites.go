@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"scstore"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/shell"
 )
 
@@ -127,7 +128,8 @@ type HostRemoval struct {
 // and moves, and NAT connections are not worth a refusal.
 func (r HostRemoval) Refusal() error {
 	if len(r.Only) > 0 {
-		err := fmt.Errorf("remove host %q: it owns, or has the only complete copy of, %d volumes: %w", r.Host, len(r.Only), scstore.ErrBusy)
+		err := fmt.Errorf("remove host %q: it owns, or has the only complete copy of, %s: %w",
+			r.Host, plural.Count(len(r.Only), "volume"), scstore.ErrBusy)
 		return scstore.Hint(err, "move or promote these volumes first, and export or remove those that are branches (%s); "+
 			"scstore host remove HOST --force removes the host anyway, and loses the data that only it has", shell.Some(r.Only))
 	}

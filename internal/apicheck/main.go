@@ -40,7 +40,7 @@ const (
 var beforeBaseline = []string{"1f40248", "ae9b4aa"}
 
 func main() {
-	folder := flag.String("record", "", "write the API of the module in this folder to standard output")
+	folder := flag.String("record", "", "write the API of the module in this directory to standard output")
 	flag.Parse()
 	run := check
 	if *folder != "" {

@@ -30,7 +30,7 @@ func (rp *Reporter) BackupStatus(ctx context.Context) (api.BackupStatus, error) 
 	current := rp.look(ctx)
 	out := rp.known(false)
 	if !current {
-		out.Warnings = append(out.Warnings, "this host has no majority, and may not know the newest backups")
+		out.Warnings = append(out.Warnings, "this host has no quorum, and may not know the newest backups")
 	}
 	if len(out.Targets) > 0 {
 		rp.askOthers(ctx, &out)

@@ -75,7 +75,7 @@ func (t *targetRecord) sameLocation(other targetRecord) bool {
 // checkLocation returns why a target cannot be where its record says. Errors: ErrInvalid, ErrExists.
 func (ts *Targets) checkLocation(t *targetRecord, all []targetRecord) error {
 	if t.IsFolder() && strings.HasPrefix(filepath.Clean(t.URL)+"/", ts.Dir+"/") {
-		return fmt.Errorf("it lies in the folder of this host's store: %w", scstore.ErrInvalid)
+		return fmt.Errorf("it lies in this host's data directory: %w", scstore.ErrInvalid)
 	}
 	for _, other := range all {
 		if other.ID != t.ID && t.sameLocation(other) {

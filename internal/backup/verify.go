@@ -16,6 +16,7 @@ import (
 	"scstore/internal/api/caller"
 	"scstore/internal/backup/archive"
 	"scstore/internal/backup/target"
+	"scstore/internal/base/plural"
 )
 
 // verification checks the backups at one target.
@@ -83,7 +84,8 @@ func outcomeSoFar(out *api.BackupVerification) string {
 	if out.Backups == 0 {
 		return ""
 	}
-	return fmt.Sprintf("%d backups were checked, of which %d are damaged, but not all of ", out.Backups, out.DamagedBackups)
+	return fmt.Sprintf("%s checked, of which %s damaged, but not all of ",
+		plural.Phrase(out.Backups, "backup was", "backups were"), plural.Phrase(out.DamagedBackups, "is", "are"))
 }
 
 // run checks the backups of a name or a folder. Errors: those of the target.

@@ -171,7 +171,7 @@ func Aged(ctx context.Context, o AgedOptions) (AgedReport, error) {
 	start, r := time.Now(), newAgedReport(o, m)
 	if len(o.trials()) > 0 && uint64(o.DiskBytes) > m.FreeBytes {
 		return AgedReport{}, scstore.Hint(fmt.Errorf("measure in %q: %d bytes free, %d needed: %w", o.Dir, m.FreeBytes, o.DiskBytes, scstore.ErrNoSpace),
-			"choose a smaller --disk-size or another folder")
+			"choose a smaller --disk-size or another directory")
 	}
 	if err = r.measureInTurns(ctx, o); err == nil {
 		err = r.measureOnDisk(ctx, o)
@@ -257,7 +257,7 @@ func (r *AgedReport) measureOnDisk(ctx context.Context, o AgedOptions) (err erro
 	r.FileSystemBytes = d.sizeBytes
 	runDir, err := os.MkdirTemp("", "scb") // a socket's path may have 107 bytes
 	if err != nil {
-		return fmt.Errorf("make a folder for the sockets: %w", err)
+		return fmt.Errorf("make a directory for the sockets: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(runDir)) }()
 	for _, p := range plans {

@@ -9,6 +9,8 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"scstore/internal/base/plural"
 )
 
 // AgedReport is the result of Aged.
@@ -102,7 +104,7 @@ func situations() []situation {
 			{"cpu", "CPU time for each write of the last overwrite", "µs", nil},
 			{"device_bytes_overall", "device bytes for each byte of all overwrites", "", nil},
 			{"device_bytes", "device bytes for each byte of the last overwrite", "", deviceBytes},
-			{"map_share", "the map's share of them", "%", nil},
+			{"map_share", "the block index's share of them", "%", nil},
 			{"worst_wait", "worst wait", "ms", worstWait},
 		}
 	}
@@ -232,7 +234,8 @@ func (r AgedReport) WriteText(w io.Writer) error {
 	if r.FileSystemBytes > 0 {
 		line("aged disk\text4 of %s on a loop device with direct I/O; each overwrite of a peer ends after %gs", gib(r.FileSystemBytes), r.Setup.WriteSeconds)
 	}
-	line("setup\t%d rounds over %s for rows without that disk, started %s, took %s", r.Setup.Rounds, gib(r.Setup.WorkingSetBytes),
+	line("setup\t%s over %s for rows without that disk, started %s, took %s",
+		plural.Count(r.Setup.Rounds, "round"), gib(r.Setup.WorkingSetBytes),
 		r.Started.Format(time.RFC3339), (time.Duration(r.Seconds) * time.Second).String())
 	var names []string
 	for _, t := range r.Targets {

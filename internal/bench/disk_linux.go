@@ -31,7 +31,7 @@ type disk struct {
 func newDisk(ctx context.Context, parent string, sizeBytes int64) (_ *disk, err error) {
 	d := &disk{}
 	if d.dir, err = os.MkdirTemp(parent, "scstore-disk-"); err != nil {
-		return nil, fmt.Errorf("make a folder for the disk: %w", err)
+		return nil, fmt.Errorf("make a directory for the disk: %w", err)
 	}
 	defer func() {
 		if err != nil {
@@ -68,7 +68,7 @@ func (d *disk) attach(ctx context.Context, sizeBytes int64) (err error) {
 	ctx = context.WithoutCancel(ctx) // an interrupt between these steps would leave the device behind
 	name, err := output(ctx, "losetup", "--find", "--show", "--direct-io=on", image)
 	if err != nil {
-		return scstore.Hint(err, "the disk needs losetup, loop devices, and a folder on a file system with direct I/O")
+		return scstore.Hint(err, "the disk needs losetup, loop devices, and a directory on a file system with direct I/O")
 	}
 	d.device, err = os.Open(name)
 	_, detach := output(ctx, "losetup", "--detach", name) // takes effect at the last close
@@ -76,7 +76,7 @@ func (d *disk) attach(ctx context.Context, sizeBytes int64) (err error) {
 		return err
 	}
 	if strings.TrimSpace(text(d.sys("loop/dio"))) != "1" {
-		return scstore.Hint(fmt.Errorf("%s does not use direct I/O: %w", name, scstore.ErrInvalid), "name a folder on ext4 or xfs with --dir")
+		return scstore.Hint(fmt.Errorf("%s does not use direct I/O: %w", name, scstore.ErrInvalid), "name a directory on ext4 or xfs with --dir")
 	}
 	return nil
 }

@@ -69,12 +69,12 @@ func Kill(ctx context.Context, o KillOptions) (report KillReport, err error) {
 	}
 	dir, err := os.MkdirTemp(o.Dir, "scstore-kill-")
 	if err != nil {
-		return report, fmt.Errorf("make a folder for the test: %w", err)
+		return report, fmt.Errorf("make a directory for the test: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	runDir, err := os.MkdirTemp("", "scb")
 	if err != nil {
-		return report, fmt.Errorf("make a folder for the sockets: %w", err)
+		return report, fmt.Errorf("make a directory for the sockets: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(runDir)) }()
 	j, err := NewJournal(o.Seed, o.SetBytes/scstore.BlockSize)

@@ -42,7 +42,7 @@ func (r *run) startStreams(ctx context.Context, dir, runDir string) (stop func()
 	const name = "stream"
 	dir, runDir = filepath.Join(dir, name), filepath.Join(runDir, name)
 	if err := errors.Join(os.Mkdir(dir, 0o700), os.Mkdir(runDir, 0o700)); err != nil {
-		return stop, fmt.Errorf("make the folders of the streams: %w", err)
+		return stop, fmt.Errorf("make the directories of the streams: %w", err)
 	}
 	r.streams = map[*target]string{}
 	for _, t := range r.targets {

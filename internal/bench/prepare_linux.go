@@ -50,7 +50,7 @@ func (r *run) emptyExport(ctx context.Context, t *target) (_ *target, remove fun
 	}
 	dir, runDir := filepath.Join(r.dir, name), filepath.Join(r.runDir, name)
 	if err := errors.Join(os.Mkdir(dir, 0o700), os.Mkdir(runDir, 0o700)); err != nil {
-		return nil, nil, fmt.Errorf("make the folders of an empty export: %w", err)
+		return nil, nil, fmt.Errorf("make the directories of an empty export: %w", err)
 	}
 	var empty *target
 	if t.Kind == KindLocal {

@@ -7,6 +7,8 @@ import (
 	"strings"
 	"text/tabwriter"
 	"time"
+
+	"scstore/internal/base/plural"
 )
 
 // The tools that produce rows.
@@ -258,7 +260,7 @@ func (r Report) WriteText(w io.Writer) error {
 	m := r.Machine
 	line := func(format string, args ...any) { fmt.Fprintf(tw, format+"\n", args...) }
 	m.writeText(tw)
-	line("setup\t%d rounds, writes %gs over %s, reads %gs over %s, started %s, took %s", r.Setup.Rounds,
+	line("setup\t%s, writes %gs over %s, reads %gs over %s, started %s, took %s", plural.Count(r.Setup.Rounds, "round"),
 		r.Setup.WriteSeconds, gib(r.Setup.WorkingSetBytes), r.Setup.ReadSeconds, gib(r.Setup.ReadSetBytes),
 		r.Started.Format(time.RFC3339), (time.Duration(r.Seconds) * time.Second).String())
 	for _, t := range r.Targets {

@@ -110,7 +110,7 @@ func (o Options) Validate() error {
 	o = o.withDefaults()
 	switch {
 	case o.Dir == "":
-		return fmt.Errorf("check the benchmark's options: no folder: %w", scstore.ErrInvalid)
+		return fmt.Errorf("check the benchmark's options: no directory: %w", scstore.ErrInvalid)
 	case o.Rounds < 0 || o.WriteTime < 0 || o.ReadTime < 0 || o.WorkingSetBytes < 0 || o.ReadSetBytes < 0:
 		return fmt.Errorf("check the benchmark's options: a negative count, time or size: %w", scstore.ErrInvalid)
 	}
@@ -274,7 +274,7 @@ func checkSpace(o Options, m Machine) error {
 	}
 	if uint64(need) > m.FreeBytes {
 		return scstore.Hint(fmt.Errorf("measure in %q: %d bytes free, %d needed: %w", o.Dir, m.FreeBytes, need, scstore.ErrNoSpace),
-			"choose a smaller working set, fewer peers or another folder")
+			"choose a smaller working set, fewer peers or another directory")
 	}
 	return nil
 }
@@ -282,12 +282,12 @@ func checkSpace(o Options, m Machine) error {
 func (r *run) measure(ctx context.Context) (err error) {
 	dir, err := os.MkdirTemp(r.o.Dir, "scstore-bench-")
 	if err != nil {
-		return fmt.Errorf("make a folder to measure in: %w", err)
+		return fmt.Errorf("make a directory to measure in: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(dir)) }()
 	runDir, err := os.MkdirTemp("", "scb") // a socket's path may have 107 bytes
 	if err != nil {
-		return fmt.Errorf("make a folder for the sockets: %w", err)
+		return fmt.Errorf("make a directory for the sockets: %w", err)
 	}
 	defer func() { err = errors.Join(err, os.RemoveAll(runDir)) }()
 	if r.dir, err = filepath.Abs(dir); err != nil {

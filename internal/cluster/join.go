@@ -134,7 +134,7 @@ func (c *Cluster) join(
 	case errors.Is(err, scstore.ErrExists):
 		return nil, scstore.Hint(err, "give this host another name: %s", shell.Host().Command("--name NAME --join TOKEN"))
 	case errors.Is(err, scstore.ErrFenced):
-		return nil, scstore.Hint(err, "join again with an empty folder")
+		return nil, scstore.Hint(err, "join again with an empty data directory")
 	case errors.Is(err, scstore.ErrDenied):
 		return nil, scstore.Hint(err, "remove a host with scstore host remove, then join with the same token")
 	case err != nil:
@@ -172,7 +172,7 @@ func (c *Cluster) keepMembership(token authority.Token, host, listen string, inc
 	} else if old.Format > 0 && !slices.EqualFunc(old.Groups, m.Groups, func(a, b clusterfile.Group) bool {
 		return a.Replica == b.Replica || old.Stage == clusterfile.StageMember && a.Replica < b.Replica // it has lost its vote meanwhile
 	}) {
-		return scstore.Hint(fmt.Errorf("the cluster gave this disk other replica ids than it has: %w", scstore.ErrFenced), "join again with an empty folder")
+		return scstore.Hint(fmt.Errorf("the cluster gave this disk other replica ids than it has: %w", scstore.ErrFenced), "join again with an empty data directory")
 	}
 	for i := range m.Groups {
 		m.Groups[i].NonVoting, m.Groups[i].Alone = true, false

@@ -91,7 +91,7 @@ func MakeRoom(dir string, want int64) error {
 func (o Options) withDefaults() (Options, error) {
 	dir, err := filepath.Abs(o.Dir)
 	if err != nil || o.Dir == "" {
-		return o, fmt.Errorf("folder %q: %w", o.Dir, scstore.ErrInvalid)
+		return o, fmt.Errorf("data directory %q: %w", o.Dir, scstore.ErrInvalid)
 	}
 	o.Dir = dir
 	if o.Logger == nil {

@@ -12,7 +12,7 @@ func (c *Cluster) refresh() error { return c.view.Refresh(c.raft) }
 // disconnect ends the connections with a host that was removed. If it is this one, this host ends.
 func (c *Cluster) disconnect(h meta.Host) {
 	if h.Disk == c.disk {
-		c.fail(scstore.Hint(view.RemovedError(h), "join again with an empty folder"))
+		c.fail(scstore.Hint(view.RemovedError(h), "join again with an empty data directory"))
 		return
 	}
 	c.divergence.Forget(h.Disk)

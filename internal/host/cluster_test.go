@@ -666,7 +666,7 @@ func TestSites_OwnerWithoutAMajorityServesItsVolumes(t *testing.T) {
 	check(t, guest, fill(1, 10000), 0)
 	write(t, guest, fill(2, 10000), 5000)
 	st, err := a.Status(ctx)
-	if err != nil || !strings.HasPrefix(st.Cluster.Problem, "no majority since ") {
+	if err != nil || !strings.HasPrefix(st.Cluster.Problem, "no quorum since ") {
 		t.Errorf("got %+v, %v", st.Cluster, err)
 	}
 	if w := mustGet(t, a.Host, "v").Where; w.Here != "owner" || !strings.Contains(w.Unknown, "may be outdated") || slices.ContainsFunc(w.CanSwitchOff, func(o api.SwitchOff) bool { return o.OK }) {

@@ -47,14 +47,14 @@ func (h *Host) openScratch() error {
 		return nil
 	}
 	if err := os.Mkdir(h.scratch, 0o700); err != nil && !errors.Is(err, fs.ErrExist) {
-		return fmt.Errorf("make the folder for temporary files: %w", err)
+		return fmt.Errorf("make the directory for temporary files: %w", err)
 	}
 	left, err := os.ReadDir(h.scratch)
 	for _, e := range left {
 		err = errors.Join(err, os.RemoveAll(filepath.Join(h.scratch, e.Name())))
 	}
 	if err != nil {
-		return fmt.Errorf("empty the folder for temporary files: %w", err)
+		return fmt.Errorf("empty the directory for temporary files: %w", err)
 	}
 	return h.o.access.giveScratch(h.scratch)
 }

@@ -88,7 +88,7 @@ func (h *Host) AdmitToSockets(mode, group string) error {
 		}
 	}
 	if err := o.access.giveScratch(h.scratch); err != nil {
-		return fmt.Errorf("change who may use the folder for temporary files: %w", err)
+		return fmt.Errorf("change who may use the directory for temporary files: %w", err)
 	}
 	for _, d := range h.entrances {
 		d.AcceptMode()

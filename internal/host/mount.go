@@ -44,7 +44,7 @@ func (h *Host) openMount() {
 func (o *Options) needs() []mount.Need {
 	needs := append(mount.ProcessNeeds(), mount.Need{What: "its data directory", Path: o.Dir})
 	for _, part := range []string{"segments", "index", "replicas", "raft", "keys", "open", "vms", "guests", "events", "traces"} {
-		needs = append(needs, mount.Need{What: "its folder", Path: filepath.Join(o.Dir, part)})
+		needs = append(needs, mount.Need{What: "its data directory", Path: filepath.Join(o.Dir, part)})
 	}
 	for _, addr := range []api.Addr{o.apiAddr, o.nbdAddr} {
 		if addr.Network == "unix" {

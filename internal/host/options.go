@@ -129,11 +129,11 @@ func (o *Options) membership(store scstore.StoreID) cluster.Options {
 // withDefaults sets the defaults.
 func (o Options) withDefaults() (Options, error) {
 	if o.Dir == "" {
-		return o, fmt.Errorf("no folder: %w", scstore.ErrInvalid)
+		return o, fmt.Errorf("no data directory: %w", scstore.ErrInvalid)
 	}
 	dir, err := filepath.Abs(o.Dir)
 	if err != nil {
-		return o, fmt.Errorf("find the folder %q: %w", o.Dir, err)
+		return o, fmt.Errorf("find the data directory %q: %w", o.Dir, err)
 	}
 	o.Dir = dir
 	if o.Mount != "" {

@@ -481,7 +481,7 @@ func TestStop_SucceedsWhileAFlushWaitsForItsCopy(t *testing.T) {
 	c, flushed := f.hosts["a1"].dial(t, "db"), make(chan error, 1)
 	f.try(c.WriteAt(t.Context(), fill(2, scstore.BlockSize), 0, 0))
 	go func() { flushed <- c.Flush(t.Context()) }()
-	f.awaitProblem("a1", "majority", true)
+	f.awaitProblem("a1", "quorum", true)
 	f.off("a1") // ends the test if the host stops with an error
 	if err := <-flushed; err == nil {
 		t.Error("the flush was acknowledged without its copy")

@@ -89,7 +89,7 @@ func overlap(a, b *net.UDPAddr) bool {
 func (o *Options) verifySocket(a api.Addr) error {
 	if parent, err := filepath.Abs(filepath.Dir(a.Address)); err == nil && parent != o.Dir {
 		if _, err := os.Stat(parent); errors.Is(err, fs.ErrNotExist) {
-			return fmt.Errorf("listen on %s: its folder does not exist: %w", a, scstore.ErrInvalid)
+			return fmt.Errorf("listen on %s: its directory does not exist: %w", a, scstore.ErrInvalid)
 		}
 	}
 	return nil
@@ -117,7 +117,7 @@ func (o *Options) verifyMountPoint() error {
 		return nil // only a start enters it
 	}
 	if _, err := os.Lstat(root + o.Mount); o.Mount != "" && errors.Is(err, fs.ErrNotExist) {
-		return scstore.Hint(fmt.Errorf("--mount %q: %w", o.Mount, scstore.ErrNotFound), "create the folder")
+		return scstore.Hint(fmt.Errorf("--mount %q: %w", o.Mount, scstore.ErrNotFound), "create the directory")
 	}
 	return nil
 }

@@ -11,7 +11,7 @@ const spaceWarning = `little space: \d+ MiB of \d+ MiB are free`
 
 var (
 	noProblem  = regexp.MustCompile(`^(` + spaceWarning + `)?$`)
-	noFindings = regexp.MustCompile(`(?m)^checked .*, (0 findings|1 findings\nwarning: .*: ` + spaceWarning + `)$`)
+	noFindings = regexp.MustCompile(`(?m)^checked .*, (0 findings|1 findings?\nwarning: .*: ` + spaceWarning + `)$`)
 )
 
 // NoProblem reports whether the problem in a host's status is that of a healthy host.

@@ -50,9 +50,9 @@ func TestHealthy_IgnoresOnlyTheMachinesFreeSpace(t *testing.T) {
 		want   bool
 	}{
 		{"checked 0B, 0 findings\n", true},
-		{"checked 0B, 1 findings\nwarning: d: " + space + "\n  hint: free space\n", true},
+		{"checked 0B, 1 finding\nwarning: d: " + space + "\n  hint: free space\n", true},
 		{"checked 0B, 2 findings\nwarning: d: " + space + "\nerror: v: damaged\n", false},
-		{"checked 0B, 1 findings\nerror: v: damaged\n", false},
+		{"checked 0B, 1 finding\nerror: v: damaged\n", false},
 		{"", false},
 		{`{"findings": []}`, true},
 		{`{"findings": [{"message": "` + space + `"}]}`, true},

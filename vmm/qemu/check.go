@@ -85,7 +85,7 @@ func (h *Hypervisor) runProbes(ctx context.Context) {
 
 func (h *Hypervisor) probe(ctx context.Context) (*abilities, error) {
 	if err := os.MkdirAll(h.o.Dir, 0o700); err != nil {
-		return nil, fmt.Errorf("make the folder of the VMs: %w", err)
+		return nil, fmt.Errorf("make the directory of the VMs: %w", err)
 	}
 	if err := h.noteBoot(); err != nil {
 		h.o.Logger.Warn("no VM will start by itself when this host boots", "err", err)

@@ -233,7 +233,7 @@ func (h *Hypervisor) Kill(ctx context.Context, id meta.VMID) error {
 		return err
 	}
 	if err := os.RemoveAll(string(m.dir)); err != nil {
-		return fmt.Errorf("remove the folder of a VM: %w", err)
+		return fmt.Errorf("remove the directory of a VM: %w", err)
 	}
 	return nil
 }

@@ -29,7 +29,7 @@ func (h *Hypervisor) Start(ctx context.Context, s vmm.Spec) error {
 	}
 	m := h.machine(s.ID)
 	if err := os.MkdirAll(string(m.dir), 0o700); err != nil {
-		return fmt.Errorf("make the folder of a VM: %w", err)
+		return fmt.Errorf("make the directory of a VM: %w", err)
 	}
 	lock, err := m.lock()
 	if err != nil {

@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"scstore/consensus/meta/schedules"
+	"scstore/internal/base/plural"
 )
 
 // Checks is for how many checks in a row a move must be worth it. A gain of less than twice what is enough may
@@ -62,7 +63,7 @@ func (x *index) wait(s *set, c *choice, plan *Plan) string {
 	case o != nil:
 		return o.Name + " has to leave first"
 	case !x.Majority:
-		return "there is no majority"
+		return "there is no quorum"
 	case !urgent && streak.Checks < checks:
 		return fmt.Sprintf("the gain has lasted for %d of %d checks", streak.Checks, checks)
 	case x.Moving, plan.Due != nil:
@@ -78,7 +79,7 @@ func (x *index) holds(m *machine, to *host, urgent bool) string {
 	switch rests := m.Rest.LeftMs > 0; {
 	case to == m.at:
 	case rests && m.Rest.Failures > 0:
-		return fmt.Sprintf("the move of %s has failed %d times: it rests for up to %v", m.Name, m.Rest.Failures, left)
+		return fmt.Sprintf("the move of %s has failed %s: it rests for up to %v", m.Name, plural.Count(m.Rest.Failures, "time"), left)
 	case rests && m.Rest.Cause == schedules.ByHand:
 		return fmt.Sprintf("%s was moved by hand: it stays for up to %v", m.Name, left)
 	case rests && !urgent:

@@ -93,7 +93,7 @@ func TestDecide_SaysWhatMovesAndWhy(t *testing.T) {
 		{"not measured", "", func(w w, m m) { m.Flows[0].Site = "c"; w.Trips = schedule.Trips{} }},
 		{"a1 has no fresh measurements", "", func(w w, _ m) { w.Hosts[0].Stale = true }},
 		{"b1 has no fresh measurements", "", func(w w, _ m) { w.Hosts[1].Stale = true }},
-		{"no majority", "", func(w w, _ m) { w.Majority = false }},
+		{"no quorum", "", func(w w, _ m) { w.Majority = false }},
 		{"other VMs move first", "", func(w w, _ m) { w.Moving = true }},
 		{"other VMs move first", "busier>b1", func(w w, _ m) { add(w, "busier", "a1", schedule.Flow{Site: "b", BytesPerSecond: 1e6}) }},
 		{"is advise", "", func(_ w, m m) { m.Rules.Mode = schedules.Advise }},

@@ -38,14 +38,14 @@ var (
 func OpenDir(path string) (*Dir, error) {
 	abs, err := filepath.Abs(path)
 	if err != nil {
-		return nil, fmt.Errorf("open folder %q: %w", path, err)
+		return nil, fmt.Errorf("open directory %q: %w", path, err)
 	}
 	info, err := os.Stat(abs)
 	if err != nil {
-		return nil, fmt.Errorf("open folder %q: %w", path, err)
+		return nil, fmt.Errorf("open directory %q: %w", path, err)
 	}
 	if !info.IsDir() {
-		return nil, fmt.Errorf("open folder %q: not a folder: %w", path, scstore.ErrInvalid)
+		return nil, fmt.Errorf("open directory %q: not a directory: %w", path, scstore.ErrInvalid)
 	}
 	return &Dir{path: abs}, nil
 }
@@ -100,7 +100,7 @@ func (d *Dir) Remove(name string) error {
 func (d *Dir) List() ([]string, error) {
 	entries, err := os.ReadDir(d.path)
 	if err != nil {
-		return nil, fmt.Errorf("list folder %q: %w", d.path, err)
+		return nil, fmt.Errorf("list directory %q: %w", d.path, err)
 	}
 	names := make([]string, 0, len(entries))
 	for _, e := range entries {
@@ -116,9 +116,9 @@ func (d *Dir) List() ([]string, error) {
 func (d *Dir) SyncDir() error {
 	f, err := os.Open(d.path)
 	if err != nil {
-		return fmt.Errorf("sync folder %q: %w", d.path, err)
+		return fmt.Errorf("sync directory %q: %w", d.path, err)
 	}
-	err = osError("sync folder", d.path, f.Sync())
+	err = osError("sync directory", d.path, f.Sync())
 	return errors.Join(err, f.Close())
 }
 
@@ -126,7 +126,7 @@ func (d *Dir) SyncDir() error {
 func (d *Dir) Usage() (Usage, error) {
 	var st unix.Statfs_t
 	if err := retry(func() error { return unix.Statfs(d.path, &st) }); err != nil {
-		return Usage{}, osError("measure folder", d.path, err)
+		return Usage{}, osError("measure directory", d.path, err)
 	}
 	unit := uint64(st.Frsize)
 	if unit == 0 {

@@ -34,7 +34,7 @@ func IsPartial(name string) bool {
 	return strings.HasSuffix(name, partialSuffix) && partialName.MatchString(name)
 }
 
-var errFolderLock = fmt.Errorf("a folder has no Object Lock: %w", scstore.ErrInvalid)
+var errFolderLock = fmt.Errorf("a directory has no Object Lock: %w", scstore.ErrInvalid)
 
 // folder is a Store in a file system. It never creates its root, which may be a mount that is missing.
 type folder struct {

@@ -33,7 +33,7 @@ var (
 
 // ErrAway says that the location of a target is empty, or has something else.
 var ErrAway = scstore.Hint(fmt.Errorf("the target is not mounted, was emptied, or was replaced by another one: %w", scstore.ErrUnreachable),
-	"check that the right folder is mounted at this host; if the target was emptied, remove it and add it again")
+	"check that the right directory is mounted at this host; if the target was emptied, remove it and add it again")
 
 // Object is one version of a stored object.
 type Object struct {
@@ -116,9 +116,9 @@ func Open(c Config, m *Meter) (Store, error) {
 	case strings.HasPrefix(c.URL, s3Scheme):
 		return openBucket(c, m)
 	case !c.IsFolder():
-		return nil, scstore.Hint(fmt.Errorf("its location is neither a bucket nor a folder: %w", scstore.ErrInvalid), "write a location such as s3://BUCKET/PREFIX or /mnt/backup")
+		return nil, scstore.Hint(fmt.Errorf("its location is neither a bucket nor a directory: %w", scstore.ErrInvalid), "write a location such as s3://BUCKET/PREFIX or /mnt/backup")
 	case c != Config{URL: c.URL, Landmark: c.Landmark, Guard: c.Guard}:
-		return nil, fmt.Errorf("a folder has no endpoint, region, credentials or certificate: %w", scstore.ErrInvalid)
+		return nil, fmt.Errorf("a directory has no endpoint, region, credentials or certificate: %w", scstore.ErrInvalid)
 	}
 	calls := make(chan struct{}, MaxFolderCalls)
 	return &folder{root: filepath.Clean(c.URL), landmark: c.Landmark, guard: c.Guard, meter: m, calls: calls}, nil

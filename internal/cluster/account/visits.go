@@ -97,5 +97,5 @@ func (r records) onlyLooks() error {
 	if !r.log.HasMajority(meta.GroupNamespace) {
 		return scstore.Hint(fmt.Errorf("this login is read-only: %w", scstore.ErrNoMajority), "nothing was changed; bring the other hosts back, and log in again")
 	}
-	return scstore.Hint(fmt.Errorf("this login was made without a majority, and is read-only: %w", scstore.ErrDenied), "log in again")
+	return scstore.Hint(fmt.Errorf("this login was made without a quorum, and is read-only: %w", scstore.ErrDenied), "log in again")
 }

@@ -88,7 +88,7 @@ func (d *Detector) check(ctx context.Context, g meta.GroupID, p *progress, fresh
 	against := d.poll(ctx, g, peers, fingerprints)
 	if !p.logged && d.o.Failure() == nil {
 		p.logged = true
-		d.o.Logger.Error("histories of hosts differ; a majority decides which is wrong", "group", uint64(g), "others", against)
+		d.o.Logger.Error("histories of hosts differ; the other hosts decide which is wrong", "group", uint64(g), "others", against)
 	}
 }
 

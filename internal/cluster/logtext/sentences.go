@@ -91,7 +91,7 @@ func (d *description) ofCopies(op meta.Op) string {
 		if len(op.Items) == 0 {
 			return fmt.Sprintf("host %s reports no new positions", d.host(op.Disk))
 		}
-		item, what := op.Items[0], "the map"
+		item, what := op.Items[0], "the block index"
 		if item.Complete {
 			what = "all data"
 		}

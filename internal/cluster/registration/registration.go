@@ -95,7 +95,7 @@ func (r *Registrar) Step(ctx context.Context) (current bool, err error) {
 		return false, r.setSpot(ctx)
 	case r.o.File.Get().Witness && !self.Witness:
 		err := fmt.Errorf("this witness was admitted by a host whose release does not support witnesses: %w", scstore.ErrVersion)
-		r.o.Fail(scstore.Hint(err, "upgrade the hosts, remove this one, and join again with an empty folder"))
+		r.o.Fail(scstore.Hint(err, "upgrade the hosts, remove this one, and join again with an empty data directory"))
 		return false, nil
 	case self.State == meta.HostJoining:
 		return false, r.catchUp(ctx)
@@ -177,8 +177,8 @@ func (r *Registrar) checkFenced(ctx context.Context) {
 		earlier := r.o.File.Get().Incarnation > 1 && v.Replica(meta.GroupNamespace, host) == 0
 		if p.Links == 0 && errors.Is(p.LastErr, scstore.ErrFenced) && !earlier {
 			err := fmt.Errorf("%s refuses this host: %w", v.HostName(host), p.LastErr)
-			r.o.Fail(scstore.Hint(err, "this host was removed, copied, or restored from an older copy: join again with an empty folder; "+
-				"if the cluster was rebuilt with scstore cluster recover, keep the folder, and run %s", shell.Host().Join()))
+			r.o.Fail(scstore.Hint(err, "this host was removed, copied, or restored from an older copy: join again with an empty data directory; "+
+				"if the cluster was rebuilt with scstore cluster recover, keep the data directory, and run %s", shell.Host().Join()))
 			return
 		}
 	}

@@ -115,7 +115,7 @@ func (t trial) whyWaits(v Volume) string {
 		return fmt.Sprintf("host %s has not fetched all of it yet, and reads of the rest fail", t.name(v.Owner))
 	}
 	if v.Placement.Protects() && !t.majority() && !t.flushesAlone(v) {
-		return "its placement needs a majority of the voters"
+		return "its placement needs a quorum"
 	}
 	silent := func(site meta.SiteID) bool {
 		return site != t.Hosts[v.Owner].Site && !slices.ContainsFunc(t.At(site), t.left)
@@ -234,7 +234,7 @@ func (t trial) withoutOwner() Verdict {
 	v.Successor, v.Torn, v.Hindrance = successor.Disk, t.torn(v.Loss), t.hindrance(successor)
 	v.Unasked = t.Machine != nil && successor.Unknown
 	if !t.majority() { // a recovery starts from one host's log, which may lack the last commits
-		v.Outcome, v.Loss, v.Torn, v.Why = NoMajority, Recent, t.torn(Recent), "no majority of the voters is left"
+		v.Outcome, v.Loss, v.Torn, v.Why = NoMajority, Recent, t.torn(Recent), "no quorum is left"
 	} else if v.Outcome, v.Why = TakenOver, t.whyManual(v, successor); v.Why != "" {
 		v.Outcome = Promote
 	}

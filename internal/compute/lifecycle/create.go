@@ -12,6 +12,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/base/wallclock"
@@ -175,7 +176,7 @@ func (m *making) checkName(ctx context.Context) error {
 		return err
 	}
 	if vm, err := m.named(m.req.Name); err == nil {
-		return scstore.Hint(fmt.Errorf("a VM with this name and %d disks: %w", len(vm.Disks), scstore.ErrExists),
+		return scstore.Hint(fmt.Errorf("a VM with this name and %s: %w", plural.Count(len(vm.Disks), "disk"), scstore.ErrExists),
 			"choose another name, or remove the existing VM first: scstore vm rm %s", shell.Operand(m.req.Name))
 	}
 	return nil
@@ -225,7 +226,9 @@ func (m *making) define(ctx context.Context, source origin) error {
 	case len(req.Kernel) == 0 && (len(req.Initrd) > 0 || req.Arguments != ""):
 		return scstore.Hint(fmt.Errorf("an initrd or kernel arguments require a kernel: %w", scstore.ErrInvalid), "add a kernel: scstore vm create VM --kernel FILE")
 	case len(req.IPs) > len(req.Networks):
-		return scstore.Hint(fmt.Errorf("%d addresses for %d networks: %w", len(req.IPs), len(req.Networks), scstore.ErrInvalid), "give one network for each address: scstore vm create VM --net NETWORK --ip ADDRESS")
+		addresses, networks := plural.Phrase(len(req.IPs), "address", "addresses"), plural.Count(len(req.Networks), "network")
+		return scstore.Hint(fmt.Errorf("%s for %s: %w", addresses, networks, scstore.ErrInvalid),
+			"give one network for each address: scstore vm create VM --net NETWORK --ip ADDRESS")
 	}
 	m.vm = meta.VM{
 		Name: req.Name, CPUModel: source.model, Kernel: len(req.Kernel) > 0, Arguments: req.Arguments,

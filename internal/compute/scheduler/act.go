@@ -13,6 +13,7 @@ import (
 	"scstore/consensus/meta/schedules"
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster"
@@ -106,7 +107,7 @@ func (p *planner) ApplySchedule(ctx context.Context, req api.ApplySchedule) (api
 		}
 		d, err := p.carryOut(ctx, s, &sets[i])
 		if err != nil {
-			return out, fmt.Errorf("apply the plan, after %d sets have moved: %w", len(out.Decisions), err)
+			return out, fmt.Errorf("apply the plan, after %s moved: %w", plural.Phrase(len(out.Decisions), "set has", "sets have"), err)
 		}
 		out.Decisions = append(out.Decisions, describeDecision(d, s.All))
 		for _, m := range d.Moves {
@@ -209,7 +210,7 @@ func (p *planner) concludeAbandoned(ctx context.Context) {
 		case (vm.Moving || vm.Wanted == meta.VMMigrating) && p.answers(ctx, vm.Host()):
 			return
 		default:
-			failed = errors.New("the host that decided it has ended, or lost its majority")
+			failed = errors.New("the host that decided it has ended, or lost its quorum")
 		}
 	}
 	if err := p.conclude(ctx, d, failed); err != nil {

@@ -71,7 +71,7 @@ func (c collector) Collect(to chan<- prometheus.Metric) {
 			send("cluster_host_reachable", "1 if this host reaches that one.", gauge, oneIf(p.Reachable), prometheus.Labels{"peer": p.Name, "site": string(p.Site)})
 		}
 	}
-	send("cluster_survives_site_loss", "1 if a majority would be left without any one site.", gauge, oneIf(len(survival(st).Not) == 0), nil)
+	send("cluster_survives_site_loss", "1 if a quorum would be left without any one site.", gauge, oneIf(len(survival(st).Not) == 0), nil)
 	send("host_disk_bytes", "Size of the store's disk.", gauge, float64(store.DiskTotalBytes), nil)
 	send("host_reclaimable_bytes", "Space that guests can use in addition to the free space: removed and overwritten data.", gauge, float64(store.ReusableBytes), nil)
 	send("host_damaged_blocks", "Blocks that are known to be damaged, and are not repaired.", gauge, float64(store.DamagedBlocks), nil)

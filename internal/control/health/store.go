@@ -13,6 +13,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/fs/block"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/shell"
 	"scstore/internal/control/problem"
 )
@@ -127,12 +128,12 @@ func (s Store) checkNames(all []Volume) (findings []api.Finding) {
 		case !ok:
 			findings = append(findings, api.Finding{
 				Severity: api.SeverityError, Subject: v.Name, Message: fmt.Sprintf("the data of this %s are not in the log", s.Kind(v.Kind)),
-				Hint: "restore the folder from a backup, or remove the volume or image",
+				Hint: "restore the data directory from a backup, or remove the volume or image",
 			})
 		case size != v.SizeBytes:
 			findings = append(findings, api.Finding{
 				Severity: api.SeverityError, Subject: v.Name, Message: fmt.Sprintf("the log has %d bytes, the record %d", size, v.SizeBytes),
-				Hint: "restore the folder from a backup",
+				Hint: "restore the data directory from a backup",
 			})
 		}
 	}
@@ -183,7 +184,7 @@ func unreadable(v Volume, byMark map[scstore.Tag][]uint64) (findings []api.Findi
 	add := func(suffix string, blocks []uint64, hint string) {
 		f := api.Finding{
 			Severity: api.SeverityError, Subject: name + suffix, VolumeID: v.ID.String(), Ranges: rangesOf(blocks),
-			Message: fmt.Sprintf("%d blocks cannot be read", len(blocks)), Hint: hint,
+			Message: fmt.Sprintf("%s cannot be read", plural.Count(len(blocks), "block")), Hint: hint,
 		}
 		if v.Name != "" {
 			f.Volume = f.Subject
@@ -251,7 +252,8 @@ func (s Store) Status() api.StoreStatus {
 	case rec.Clean:
 		out.Recovery = fmt.Sprintf("after a clean stop, in %s", took)
 	case rec.ReplayedRecords+rec.CutRecords > 0 || rec.LostRecords > 0:
-		out.Recovery = fmt.Sprintf("after a crash: %d records replayed, %d cut off unsynced, %d lost, in %s", rec.ReplayedRecords, rec.CutRecords, rec.LostRecords, took)
+		out.Recovery = fmt.Sprintf("after a crash: %s replayed, %d cut off unsynced, %d lost, in %s",
+			plural.Count(rec.ReplayedRecords, "record"), rec.CutRecords, rec.LostRecords, took)
 	default:
 		out.Recovery = fmt.Sprintf("in %s", took)
 	}

@@ -31,9 +31,9 @@ func declare(k Kind) *Kind {
 var (
 	HistoryDiverged = declare(Kind{
 		Code: "history-diverged", Severity: api.SeverityError, Delay: confirmed,
-		Text:   "host {host} of site {site} has a different history than this host: a host was restored from an older copy of its folder",
+		Text:   "host {host} of site {site} has a different history than this host: a host was restored from an older copy of its data directory",
 		Event:  "host {host} of site {site} has a different history than host {here}",
-		Remedy: "the host that disagrees with the majority stops with exit code 11; follow the instructions in its log",
+		Remedy: "the host that disagrees with most others stops with exit code 11; follow the instructions in its log",
 	})
 	MustLeave = declare(Kind{
 		Code: "must-leave", Severity: api.SeverityError, Delay: confirmed,
@@ -49,9 +49,9 @@ var (
 	})
 	NoMajority = declare(Kind{
 		Code: "no-majority", Severity: api.SeverityError, Delay: confirmed,
-		Text:   "no majority since {since}{groups}",
-		Event:  "host {host} is without a majority: it cannot change anything",
-		Remedy: "start the hosts that scstore host ls shows as not reachable: nothing can be changed without a majority",
+		Text:   "no quorum since {since}{groups}",
+		Event:  "host {host} is without a quorum: it cannot change anything",
+		Remedy: "start the hosts that scstore host ls shows as not reachable: nothing can be changed without a quorum",
 	})
 	DiskFailed = declare(Kind{
 		Code: "disk-failed", Severity: api.SeverityError, Delay: confirmed,
@@ -70,7 +70,7 @@ var (
 		Text: "{notice}: either one of the two hosts listens on the wrong address, " +
 			"or this host was a member of that cluster and has to join again",
 		Event: "at host {host}: {notice}",
-		Remedy: "if this host was a member of that cluster, stop it, empty its folder and join again with {join}; " +
+		Remedy: "if this host was a member of that cluster, stop it, empty its data directory and join again with {join}; " +
 			"otherwise listen on another port",
 	})
 	HostUnreachable = declare(Kind{
@@ -83,7 +83,7 @@ var (
 		Code: "host-replaced", Severity: api.SeverityWarning, Delay: confirmed,
 		Text:   "host {host} of site {site} is not reachable: {error}",
 		Event:  "host {here} cannot reach host {host} of site {site}",
-		Remedy: "if its folder was lost, remove the host (scstore host remove {host}), empty its new folder and join again with {join}",
+		Remedy: "if its data directory was lost, remove the host (scstore host remove {host}), empty its new data directory and join again with {join}",
 	})
 	HostJoining = declare(Kind{
 		Code: "host-joining", Severity: api.SeverityWarning, Delay: lasting,

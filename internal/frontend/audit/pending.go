@@ -15,6 +15,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/wallclock"
 )
 
@@ -103,7 +104,7 @@ func (p *pending) add(e api.Event) error {
 	}
 	from := len(p.list)
 	if p.lost > 0 {
-		text := fmt.Sprintf("%d events of host %s were lost, because there was no majority for too long", p.lost, e.Host)
+		text := fmt.Sprintf("host %s has lost %s, because there was no quorum for too long", e.Host, plural.Count(p.lost, "event"))
 		p.put(api.Event{At: e.At, Host: e.Host, Kind: api.EventGap, Text: text})
 		p.lost = 0
 	}

@@ -321,7 +321,8 @@ func testMissing(t *testing.T) {
 	read(t, trail, 0, fmt.Sprint(MaxPending-1))
 	tell(t.Context(), trail, "last")
 	got := read(t, trail, 0, "last")
-	if len(got) != MaxPending+4 || got[1].Kind != api.EventGap || got[len(got)-2].Kind != api.EventGap || !strings.HasPrefix(got[len(got)-2].Text, "10 events") {
+	told := strings.Contains(got[len(got)-2].Text, "has lost 10 events")
+	if len(got) != MaxPending+4 || got[1].Kind != api.EventGap || got[len(got)-2].Kind != api.EventGap || !told {
 		t.Errorf("%d events: %+v ... %+v", len(got), got[:2], got[len(got)-2:])
 	}
 	kill()

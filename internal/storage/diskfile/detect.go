@@ -108,7 +108,7 @@ var signatures = []signature{
 	{0, "\x3a\xff\x26\xed", foreign("an Android sparse image", "convert it first: simg2img FILE DISK")},
 	{0, "ANDROID!", foreign("an Android boot image", hintNoDisk)},
 	{0, "CrAU", foreign("an Android OTA payload", hintNoDisk)},
-	{0, "VMA\x00", foreign("a Proxmox backup (VMA)", "unpack it first: vma extract FILE FOLDER, then import FOLDER/disk-*.raw")},
+	{0, "VMA\x00", foreign("a Proxmox backup (VMA)", "unpack it first: vma extract FILE DIR, then import DIR/disk-*.raw")},
 	{0, "\x2f\x7f\x41\xed\x91\xfd\x0f\xcd", foreign("an index of a Proxmox backup (fidx)", hintRestore)},
 	{0, "\x1c\x91\x4e\xa5\x19\xba\xb3\xcd", foreign("an index of a Proxmox backup (didx)", hintRestore)},
 	{0, "QEVM", foreign("a saved state of a VM (QEMU)", "import the VM's disk, not its saved memory")},

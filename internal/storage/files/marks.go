@@ -155,7 +155,7 @@ func (fs *FS) recover(ctx context.Context) error {
 		return err
 	}
 	if err := again(retry.Begin(ctx, startPatience, nil)); err != nil {
-		fs.o.Logger.Warn("the lengths of some files may be old until there is a majority", "files", len(marked), "err", err)
+		fs.o.Logger.Warn("the lengths of some files may be old until there is a quorum", "files", len(marked), "err", err)
 		fs.settling.Go(func() { _ = persist(fs.life, func(error) bool { return true }, again) }) // fails if this process ends: the next one goes on
 	}
 	return nil

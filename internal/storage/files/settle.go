@@ -206,7 +206,7 @@ func (c *content) settle(ctx context.Context) {
 
 // persist repeats a step until it succeeds, again returns false for its error, or ctx ends.
 func persist(ctx context.Context, again func(error) bool, step func(context.Context) error) error {
-	wait := retry.For{What: "a majority", Err: scstore.ErrNoMajority}
+	wait := retry.For{What: "a quorum", Err: scstore.ErrNoMajority}
 	return retry.Do(ctx, wait, again, func(ctx context.Context) error { return step(retry.Share(command(ctx))) })
 }
 

@@ -98,7 +98,7 @@ func Open(path string, create bool, version string, log *slog.Logger) (*Folder, 
 	}
 	if create {
 		if err := os.MkdirAll(path, 0o700); err != nil {
-			return nil, Refused(fmt.Errorf("make the folder: %w", err))
+			return nil, Refused(fmt.Errorf("make the data directory: %w", err))
 		}
 	}
 	// Before LOCK is created, so that nothing is left in a folder that is not a store.
@@ -135,10 +135,10 @@ func checkFolder(path string, create bool) error {
 	}
 	entries, err := os.ReadDir(path)
 	if errors.Is(err, fs.ErrNotExist) {
-		return scstore.Hint(fmt.Errorf("folder %q: %w", path, scstore.ErrNotFound), "set --dir to the data folder of a host")
+		return scstore.Hint(fmt.Errorf("data directory %q: %w", path, scstore.ErrNotFound), "set --dir to the data directory of a host")
 	}
 	if err != nil {
-		return Refused(fmt.Errorf("read folder %q: %w", path, err))
+		return Refused(fmt.Errorf("read data directory %q: %w", path, err))
 	}
 	if slices.ContainsFunc(entries, func(e os.DirEntry) bool { return e.Name() == markName || e.Name() == segmentsName }) {
 		return nil // without a mark it is rebuilt from the segments
@@ -149,10 +149,10 @@ func checkFolder(path string, create bool) error {
 		case indexName: // of an interrupted first start, or of a store without its segments
 			inside, err := os.ReadDir(filepath.Join(path, e.Name()))
 			if err != nil {
-				return Refused(fmt.Errorf("read folder %q: %w", path, err))
+				return Refused(fmt.Errorf("read data directory %q: %w", path, err))
 			}
 			if len(inside) > 0 {
-				return scstore.Hint(fmt.Errorf("folder %q has %s, but neither %s nor %s: %w", path, e.Name(), markName, segmentsName, scstore.ErrCorrupt),
+				return scstore.Hint(fmt.Errorf("data directory %q has %s, but neither %s nor %s: %w", path, e.Name(), markName, segmentsName, scstore.ErrCorrupt),
 					"restore %s from a backup; nothing was changed", segmentsName)
 			}
 		case lockName, markName + disk.NewSuffix, "lost+found": // an interrupted first start; a mount point
@@ -161,11 +161,11 @@ func checkFolder(path string, create bool) error {
 		}
 	}
 	if foreign != "" {
-		return scstore.Hint(fmt.Errorf("folder %q is not a store and not empty: it contains %q: %w", path, foreign, scstore.ErrInvalid),
-			"choose an empty folder, or the folder of an existing store")
+		return scstore.Hint(fmt.Errorf("directory %q is neither empty nor a data directory of scstore: it contains %q: %w", path, foreign, scstore.ErrInvalid),
+			"choose an empty directory, or the data directory of an existing host")
 	}
 	if !create {
-		return scstore.Hint(fmt.Errorf("folder %q is empty: %w", path, scstore.ErrNotFound), "set --dir to the data folder of a host")
+		return scstore.Hint(fmt.Errorf("data directory %q is empty: %w", path, scstore.ErrNotFound), "set --dir to the data directory of a host")
 	}
 	return nil
 }
@@ -174,15 +174,15 @@ func checkFolder(path string, create bool) error {
 func (f *Folder) takeLock() error {
 	ok, err := f.lock.TryLock()
 	if err != nil {
-		return Refused(fmt.Errorf("lock folder %q: %w", f.path, err))
+		return Refused(fmt.Errorf("lock data directory %q: %w", f.path, err))
 	}
 	if !ok {
 		pid, _ := os.ReadFile(f.lock.Path()) // only for the message
-		return scstore.Hint(fmt.Errorf("folder %q is in use by pid %s: %w", f.path, strings.TrimSpace(string(pid)), scstore.ErrBusy),
+		return scstore.Hint(fmt.Errorf("data directory %q is in use by pid %s: %w", f.path, strings.TrimSpace(string(pid)), scstore.ErrBusy),
 			"stop that process first; to send commands to it, use --host %s", shell.Quote("unix:"+filepath.Join(f.path, "api.sock")))
 	}
 	if err := os.WriteFile(f.lock.Path(), []byte(strconv.Itoa(os.Getpid())+"\n"), 0o600); err != nil {
-		return errors.Join(fmt.Errorf("lock folder %q: %w", f.path, err), f.Close())
+		return errors.Join(fmt.Errorf("lock data directory %q: %w", f.path, err), f.Close())
 	}
 	return nil
 }
@@ -208,7 +208,7 @@ func readMark(dir string) (mark, error) {
 	case err != nil:
 		return m, fmt.Errorf("read %q: scstore did not write it: %w", path, err)
 	case m.Format != folderFormat:
-		return m, scstore.Hint(fmt.Errorf("folder %q has format %d, created by scstore %s; this version reads %d: %w",
+		return m, scstore.Hint(fmt.Errorf("data directory %q has format %d, created by scstore %s; this version reads %d: %w",
 			dir, m.Format, m.MadeBy, folderFormat, scstore.ErrVersion), "use that version of scstore")
 	}
 	id, err := hex.DecodeString(m.ID)
@@ -258,7 +258,7 @@ func (f *Folder) recallMark(version string, damaged bool) (mark, error) {
 	case errors.Is(err, scstore.ErrNotFound) && !damaged:
 		rand.Read(id[:])
 	case errors.Is(err, scstore.ErrNotFound), errors.Is(err, scstore.ErrCorrupt):
-		return m, scstore.Hint(fmt.Errorf("%s of folder %q is damaged or missing, and so are its segments: %w", markName, f.path, scstore.ErrCorrupt),
+		return m, scstore.Hint(fmt.Errorf("%s of data directory %q is damaged or missing, and so are its segments: %w", markName, f.path, scstore.ErrCorrupt),
 			"restore %s and %s from a backup; nothing was changed", markName, segmentsName)
 	case err != nil:
 		return m, err
@@ -294,7 +294,7 @@ func (f *Folder) writeMark(m mark) error {
 }
 
 // hintOlder is the hint for segments that are older than store.json.
-const hintOlder = "restore the segments and index folders to their state when this host last stopped; if only older versions are left, move " + markName + " away: the host then starts with the older data, and later writes are lost"
+const hintOlder = "restore the segments and index directories to their state when this host last stopped; if only older versions are left, move " + markName + " away: the host then starts with the older data, and later writes are lost"
 
 // Opened records that the store has segments and is in a cluster, and how often they were
 // opened. From then on, missing segments are never mistaken for a new store, and older ones
@@ -329,10 +329,10 @@ func (f *Folder) makeFolders() error {
 func (f *Folder) sync() error {
 	d, err := os.Open(f.path)
 	if err != nil {
-		return fmt.Errorf("sync folder %q: %w", f.path, err)
+		return fmt.Errorf("sync data directory %q: %w", f.path, err)
 	}
 	if err := errors.Join(d.Sync(), d.Close()); err != nil {
-		return fmt.Errorf("sync folder %q: %w", f.path, err)
+		return fmt.Errorf("sync data directory %q: %w", f.path, err)
 	}
 	return nil
 }
@@ -340,7 +340,7 @@ func (f *Folder) sync() error {
 // Close releases the folder.
 func (f *Folder) Close() error {
 	if err := f.lock.Close(); err != nil {
-		return fmt.Errorf("unlock folder %q: %w", f.path, err)
+		return fmt.Errorf("unlock data directory %q: %w", f.path, err)
 	}
 	return nil
 }
@@ -349,7 +349,7 @@ func (f *Folder) Close() error {
 func (f *Folder) OpenBlocks(ctx context.Context, o block.Options) (*block.Store, error) {
 	segments, err := disk.OpenDir(filepath.Join(f.path, segmentsName))
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, scstore.Hint(fmt.Errorf("folder %q has no %s: %w", f.path, segmentsName, scstore.ErrCorrupt),
+		return nil, scstore.Hint(fmt.Errorf("data directory %q has no %s: %w", f.path, segmentsName, scstore.ErrCorrupt),
 			"restore %s from a backup; nothing was changed", segmentsName)
 	}
 	if err != nil {

@@ -35,9 +35,9 @@ func LockForReading(path string) (id scstore.StoreID, lock io.Closer, err error)
 	switch free, err := shared.TryRLock(); {
 	case errors.Is(err, fs.ErrNotExist): // a running host has the file
 	case err != nil:
-		return id, nil, Refused(fmt.Errorf("lock folder %q: %w", path, err))
+		return id, nil, Refused(fmt.Errorf("lock data directory %q: %w", path, err))
 	case !free:
-		return id, nil, scstore.Hint(fmt.Errorf("folder %q is in use: %w", path, scstore.ErrBusy), "stop its host first, or read the folder of another host")
+		return id, nil, scstore.Hint(fmt.Errorf("data directory %q is in use: %w", path, scstore.ErrBusy), "stop its host first, or read the data directory of another host")
 	}
 	return id, shared, nil
 }

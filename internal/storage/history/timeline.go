@@ -37,7 +37,7 @@ func (tl *Timelines) history(ctx context.Context, q api.HistoryQuery) (out api.H
 	soon, cancel := context.WithTimeout(retry.Look(ctx), currentTimeout)
 	defer cancel()
 	if err := control.CatchUp(soon, tl.Log); err != nil {
-		out.Warnings = append(out.Warnings, "this host has no majority, and may not know the newest restore points")
+		out.Warnings = append(out.Warnings, "this host has no quorum, and may not know the newest restore points")
 	}
 	sub, err := tl.families.Named(q.Name, q.Of)
 	if err != nil {

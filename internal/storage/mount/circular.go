@@ -26,7 +26,7 @@ type Need struct {
 
 // ProcessNeeds returns the folder for temporary files, and the files to which the process writes its log.
 func ProcessNeeds() []Need {
-	needs := []Need{{"its folder for temporary files", os.TempDir()}}
+	needs := []Need{{"its directory for temporary files", os.TempDir()}}
 	for _, output := range []string{"/proc/self/fd/1", "/proc/self/fd/2"} {
 		if path, err := os.Readlink(output); err == nil && filepath.IsAbs(path) {
 			needs = append(needs, Need{"its log", path})
@@ -54,7 +54,7 @@ func checkNeeds(dir string, needs []Need) error {
 		if points.contain(need.Path) {
 			err := fmt.Errorf("a host cannot depend on its own mount, and %s %s lies in %s: %w",
 				need.What, need.Path, dir, scstore.ErrInvalid)
-			return scstore.Hint(err, "keep that on another file system, or mount the store on another folder")
+			return scstore.Hint(err, "keep that on another file system, or mount the store on another directory")
 		}
 	}
 	return nil
@@ -64,13 +64,13 @@ func checkNeeds(dir string, needs []Need) error {
 func (m *Point) CheckOutside(path string) error {
 	latest := m.latest.Load()
 	if latest == nil { // a mount may be waiting for this host
-		return CheckStart(m.o.Dir, m.o.Asked, []Need{{"the folder", path}})
+		return CheckStart(m.o.Dir, m.o.Asked, []Need{{"the directory", path}})
 	}
 	if !(mountPoints{paths: latest.Folders()}).contain(path) {
 		return nil
 	}
 	return scstore.Hint(fmt.Errorf("%s lies in the mount of this host, on which the host cannot depend: %w", path, scstore.ErrInvalid),
-		"choose a folder on another file system")
+		"choose a directory on another file system")
 }
 
 // mountPoints are the folders through which a path enters a mount.

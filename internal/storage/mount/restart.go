@@ -76,7 +76,7 @@ func (k KeeperControl) Abort() {
 }
 
 // errOtherFolder ends a start that is asked for another folder than that of the mount which waits for it.
-var errOtherFolder = fmt.Errorf("a mount waits for this host on another folder: %w", scstore.ErrBusy)
+var errOtherFolder = fmt.Errorf("a mount waits for this host on another directory: %w", scstore.ErrBusy)
 
 // resume goes on with the mount of the last process, if there is one, and returns the place at which the tree is to be mounted.
 // Errors: errOtherFolder, and then the mount goes on waiting.

@@ -8,6 +8,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster"
@@ -291,7 +292,7 @@ func (pl *planning) warnings(policy Policy, allowed []site) (list []string) {
 	case sites <= 1 && (copies == 2 || hosts < 2):
 		list = append(list, "there is no second site for a copy: until one has joined, a second host of the same site keeps one, if there is such a host")
 	case copies > hosts:
-		list = append(list, fmt.Sprintf("only %d hosts can hold a copy: the other copies are made when more hosts have joined", hosts))
+		list = append(list, "only "+plural.Count(hosts, "host")+" can hold a copy: the other copies are made when more hosts have joined")
 	case !pl.countsHosts:
 		list = append(list, "there are too few sites: further hosts of these sites get the other copies once all hosts run release 0.6")
 	default:

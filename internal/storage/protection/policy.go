@@ -9,6 +9,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/shell"
 )
 
@@ -73,7 +74,7 @@ func (p *Policy) setLocal(req api.Placement) (onlyLocal bool, err error) {
 		what = fmt.Sprint(n, " local copies")
 		hint = fmt.Sprint("choose a number from 1 to ", meta.MaxCopies, ", including the owner's copy")
 	case byNumber && req.CopyCount < n:
-		what = fmt.Sprintf("%d copies in all, but %d local ones", req.CopyCount, n)
+		what = fmt.Sprintf("%s in all, but %d local ones", plural.Phrase(req.CopyCount, "copy", "copies"), n)
 		hint = "--copies includes the local copies: add one for each further site, or name the sites with --replicas"
 	case onlyLocal && req.Mode != "" && p.Mode != meta.ModeSync:
 		what = "the mode describes the copies at other sites, and there are none"

@@ -165,7 +165,7 @@ func (a arriving) landingPlace(from, final scstore.Position) (scstore.Position, 
 	case between: // a jump was under way
 		return newest, r.head.rollBack(newest)
 	}
-	return from, fmt.Errorf("the map of %s is not at the head any more: %w", from, scstore.ErrNotFound)
+	return from, fmt.Errorf("the block index of %s is not at the head any more: %w", from, scstore.ErrNotFound)
 }
 
 // Own begins to serve the volume. If its map is not here, it is fetched first.

@@ -15,7 +15,7 @@ import (
 // learnInterval is the time between two attempts to fetch a map.
 const learnInterval = 200 * time.Millisecond
 
-// learnMap fetches the map of a volume that this host owns by the log. The map is missing if
+// learnMap fetches the block index of a volume that this host owns by the log. The map is missing if
 // RELEASE was lost, if this host restarted before RELEASE came, or if the volume was promoted to a
 // host without a copy. Requests wait until another host has sent the map. learnMap may be called
 // again, and returns false if this host is closing.
@@ -36,7 +36,7 @@ func (w *writer) learnMap(fence scstore.Fence, start scstore.Position) bool {
 	}
 	w.awaitedFence = fence
 	w.hold()
-	r.set.log.Info("this host owns a volume, and waits for its map", "volume", r.id, "fence", uint64(fence), "from", start.String())
+	r.set.log.Info("this host owns a volume, and waits for its block index", "volume", r.id, "fence", uint64(fence), "from", start.String())
 	return true
 }
 
@@ -116,7 +116,7 @@ func (w *writer) learnFrom(ctx context.Context, g meta.GroupID, from meta.DiskID
 	case !w.mayOwn(&v) || v.Tenure.Fence != fence:
 		return fmt.Errorf("volume %s: fence %d: %w", r.id, fence, scstore.ErrFenced)
 	case !r.shows(start):
-		return fmt.Errorf("volume %s: the map of %s is not here: %w", r.id, start, scstore.ErrAbsent)
+		return fmt.Errorf("volume %s: the block index of %s is not here: %w", r.id, start, scstore.ErrAbsent)
 	}
 	return w.adopt(fence, start)
 }

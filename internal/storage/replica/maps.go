@@ -48,7 +48,7 @@ func (f *follower) tryMap(ctx context.Context, at scstore.Position, from meta.Di
 	}
 	got, err := f.makeMap(ctx, at, from, 0)
 	if err != nil {
-		return got, fmt.Errorf("map of volume %s at %s: %w", f.r.id, at, err)
+		return got, fmt.Errorf("block index of volume %s at %s: %w", f.r.id, at, err)
 	}
 	return got, nil
 }

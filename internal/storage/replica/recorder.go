@@ -136,7 +136,7 @@ func (w *writer) mayRecord() error {
 	case r.source != nil:
 		return fmt.Errorf("a move is under way: %w", scstore.ErrBusy)
 	case !joins || r.owner.Outruns(&v, r.facts.Head, protocol.RoutineLead):
-		return fmt.Errorf("its last writes still wait for the cluster's majority, or for a copy: %w", scstore.ErrBusy)
+		return fmt.Errorf("its last writes still wait for a quorum, or for a copy: %w", scstore.ErrBusy)
 	}
 	return nil
 }

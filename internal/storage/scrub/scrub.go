@@ -25,6 +25,7 @@ import (
 	"scstore/fs/block"
 	"scstore/fs/block/disk"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/wallclock"
 	"scstore/internal/storage/replica"
 	"scstore/propagate/quicnet"
@@ -111,7 +112,9 @@ func (s *Scrubber) Scrub(ctx context.Context, req api.Scrub, progress func(done,
 	}
 	r.report.EndedAt = new(wallclock.Now().UTC())
 	if r.report.RepairedBlocks > 0 || r.report.Worst() == api.SeverityError {
-		s.o.Tell(ctx, api.Event{Kind: api.EventAlert, Subject: "scrub", Text: fmt.Sprintf("a scrub has repaired %d blocks, and has %d findings", r.report.RepairedBlocks, len(r.report.Findings))})
+		text := fmt.Sprintf("a scrub has repaired %s, and has %s",
+			plural.Count(r.report.RepairedBlocks, "block"), plural.Count(len(r.report.Findings), "finding"))
+		s.o.Tell(ctx, api.Event{Kind: api.EventAlert, Subject: "scrub", Text: text})
 	}
 	if req.Volume != "" {
 		return r.report, nil
@@ -206,7 +209,8 @@ func (r *run) volume(ctx context.Context, t *block.Table, progress func(bytes in
 		return err
 	}
 	if read.Corrupt > 0 {
-		r.find(t.ID(), api.SeverityError, fmt.Sprintf("%d blocks cannot be found in this host's map or log", read.Corrupt), "see scstore doctor")
+		text := plural.Count(read.Corrupt, "block") + " cannot be found in this host's block index or log"
+		r.find(t.ID(), api.SeverityError, text, "see scstore doctor")
 	}
 	compared, err := r.Replicas.Compare(ctx, t.ID(), pace)
 	for _, c := range compared {

@@ -7,6 +7,7 @@ import (
 
 	"scstore"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/shell"
 )
 
@@ -23,7 +24,7 @@ func (r Request) Refusal(refusing []api.VolumeUser) error {
 		how = "open for writing"
 	}
 	if n := Connections(refusing); n > 0 && (r.Change == Remove || r.Change == Rollback) {
-		details = fmt.Sprintf(", and it has %d NBD connections", n)
+		details = ", and it has " + plural.Count(n, "NBD connection")
 	}
 	firmest := slices.MaxFunc(refusing, func(a, b api.VolumeUser) int { return cmp.Compare(r.EffectOn(a), r.EffectOn(b)) })
 	return &scstore.HintError{Err: fmt.Errorf("it is %s by %s%s: %w", how, api.NameUsers(refusing), details, scstore.ErrBusy), Hint: r.remedy(firmest)}

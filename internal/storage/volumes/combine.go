@@ -9,6 +9,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/retry"
 )
 
@@ -95,8 +96,8 @@ func (c *combiner) check(ctx context.Context, p place) error {
 		return err
 	}
 	if len(b.clones) > MaxFlattenedClones {
-		err := fmt.Errorf("volume %q cannot be combined with the other disks, because that would flatten its %d clones: %w",
-			p.Name, len(b.clones), scstore.ErrInvalid)
+		err := fmt.Errorf("volume %q cannot be combined with the other disks, because that would flatten its %s: %w",
+			p.Name, plural.Count(len(b.clones), "clone"), scstore.ErrInvalid)
 		return scstore.Hint(err, "%s", useAClone(p.Name))
 	}
 	b.Base, b.clones, b.removedClones = scstore.VolumeID{}, nil, 0 // bring takes care of these

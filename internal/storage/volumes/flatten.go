@@ -9,6 +9,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/api/caller"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/cluster/peers"
@@ -156,5 +157,6 @@ func (fl *Flattener) check(p place) error {
 	if len(names) == 0 {
 		return scstore.Hint(fmt.Errorf("a removed branch still needs the base: %w", scstore.ErrBusy), "start every host that has the branch (scstore host ls), and try again")
 	}
-	return scstore.Hint(fmt.Errorf("%d of its branches need the base: %w", len(names), scstore.ErrBusy), "export the branches that you need, then remove them: %s", shell.Some(names))
+	return scstore.Hint(fmt.Errorf("%s the base: %w", plural.Phrase(len(names), "of its branches needs", "of its branches need"), scstore.ErrBusy),
+		"export the branches that you need, then remove them: %s", shell.Some(names))
 }

@@ -9,6 +9,7 @@ import (
 	"scstore"
 	"scstore/consensus/meta"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/base/wallclock"
@@ -292,7 +293,7 @@ func (rm *Remover) awaitClones(ctx context.Context, g meta.GroupID, of slotKey) 
 		return left, left == 0, err
 	})
 	if limit, ok := errors.AsType[*retry.LimitError](err); ok {
-		return scstore.Hint(fmt.Errorf("the data of %d removed clones are not deleted yet: %w", left, limit),
+		return scstore.Hint(fmt.Errorf("the data of %s are not deleted yet: %w", plural.Count(left, "removed clone"), limit),
 			"start every host that has them (scstore host ls), and try again")
 	}
 	return err
@@ -329,7 +330,8 @@ func (rm *Remover) namelessClones(g meta.GroupID, of slotKey) (n int, err error)
 
 // inUse returns an error that lists the clones of an image, volume or snapshot.
 func inUse(clones []string) error {
-	return scstore.Hint(fmt.Errorf("%d volumes are based on it: %w", len(clones), scstore.ErrBusy), "flatten or remove them first: %s", shell.Some(clones))
+	return scstore.Hint(fmt.Errorf("%s based on it: %w", plural.Phrase(len(clones), "volume is", "volumes are"), scstore.ErrBusy),
+		"flatten or remove them first: %s", shell.Some(clones))
 }
 
 // unscheduled returns the names of the snapshots that people have taken of a volume. The others go with the volume.
@@ -345,13 +347,15 @@ func unscheduled(e entry) (names []string) {
 // hasSnapshots returns an error that lists these.
 func hasSnapshots(e entry) error {
 	names := unscheduled(e)
-	return scstore.Hint(fmt.Errorf("it has %d snapshots: %w", len(names), scstore.ErrBusy), "remove them first: %s", shell.Some(names))
+	return scstore.Hint(fmt.Errorf("it has %s: %w", plural.Count(len(names), "snapshot"), scstore.ErrBusy),
+		"remove them first: %s", shell.Some(names))
 }
 
 // hasBranches returns an error that lists the branches of a volume.
 func hasBranches(e entry) error {
 	names := branchNames(e)
-	return scstore.Hint(fmt.Errorf("it has %d branches: %w", len(names), scstore.ErrBusy), "export the branches that you need, then remove them: %s", shell.Some(names))
+	return scstore.Hint(fmt.Errorf("it has %s: %w", plural.Phrase(len(names), "branch", "branches"), scstore.ErrBusy),
+		"export the branches that you need, then remove them: %s", shell.Some(names))
 }
 
 // branchNames returns the names of a volume's branches.

@@ -64,7 +64,7 @@ func newFolder(dir string, now time.Time) (folder, error) {
 		}
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return folder{}, fmt.Errorf("make the folder of keys: %w", err)
+		return folder{}, fmt.Errorf("make the directory of keys: %w", err)
 	}
 	return f, nil
 }
@@ -306,7 +306,7 @@ func (f folder) damaged(name string, err error) error {
 	case authorityKeyFile:
 		return scstore.Hint(err, "restore this file from a backup, or from another host of the cluster that has it; nothing was changed")
 	}
-	return scstore.Hint(err, "restore this file from a backup, or move the folder %s away, create a token on another host (scstore host token) and run %s on this one",
+	return scstore.Hint(err, "restore this file from a backup, or move the directory %s away, create a token on another host (scstore host token) and run %s on this one",
 		f.dir, shell.Host().Join())
 }
 

@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"scstore"
+	"scstore/internal/base/plural"
 )
 
 // OptionalName accepts at most one argument.
@@ -49,7 +50,8 @@ func NoArgs(cmd *cobra.Command, args []string) error {
 func ExactArgs(names ...string) cobra.PositionalArgs {
 	return func(cmd *cobra.Command, args []string) error {
 		if len(args) != len(names) {
-			return UsageError(cmd, fmt.Sprintf("%s needs %s, got %d arguments", cmd.CommandPath(), strings.Join(names, " "), len(args)))
+			got := plural.Count(len(args), "argument")
+			return UsageError(cmd, fmt.Sprintf("%s needs %s, got %s", cmd.CommandPath(), strings.Join(names, " "), got))
 		}
 		return nil
 	}

@@ -17,7 +17,7 @@ func TestExitCode_EverySentinelHasItsOwn(t *testing.T) {
 			t.Errorf("%v has the exit code %d of %v", s, code, other)
 		}
 		seen[code] = s
-		if !strings.Contains(ExitHelp(), fmt.Sprintf("  %3d  ", code)) {
+		if !strings.Contains(exitHelp(), fmt.Sprintf("  %3d  ", code)) {
 			t.Errorf("exit code %d is not in the help", code)
 		}
 	}

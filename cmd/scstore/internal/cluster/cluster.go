@@ -26,7 +26,7 @@ func newClusterRecover(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "recover --dir DIR (--dry-run | --majority-is-lost)",
 		Short: "rebuild the cluster from the state of one stopped host",
-		Long: `Recover a cluster that has permanently lost a majority of its voters, using the state of one
+		Long: `Recover a cluster that has permanently lost its quorum, using the state of one
 surviving host. Decisions that never reached this host are lost. Make sure that the other
 hosts are really gone: if they are only cut off, they keep running as a separate cluster.
 
@@ -62,7 +62,7 @@ accepted in the meantime are kept as branches of their volumes.`,
 			return e.Print(r, func(w io.Writer) { printRecovery(w, r) })
 		},
 	}
-	cmd.Flags().StringVar(&dir, "dir", "", "the folder of a stopped host")
+	cmd.Flags().StringVar(&dir, "dir", "", "the data directory of a stopped host")
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what the host knows, and change nothing")
 	cmd.Flags().BoolVar(&lost, "majority-is-lost", false, "confirm that the other voters are permanently gone, and recover")
 	return cmd

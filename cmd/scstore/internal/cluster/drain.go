@@ -16,6 +16,7 @@ import (
 	"scstore/cmd/scstore/internal/flags"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 func newHostDrain(e *cli.Env) *cobra.Command {
@@ -135,10 +136,11 @@ func drainHost(ctx context.Context, e *cli.Env, c *api.Client, host string, req 
 	case req.Cancel:
 		e.Message("host %s stays, and takes VMs again", d.Host)
 	case req.DryRun:
-		e.Message("host %s would also hand over %d volumes; it can send %s a second", d.Host, d.Volumes, show.Size(d.BytesPerSecond))
+		e.Message("host %s would also hand over %s; it can send %s a second",
+			d.Host, plural.Count(d.Volumes, "volume"), show.Size(d.BytesPerSecond))
 	default:
-		e.Message("host %s has handed over %d VMs and %d other volumes in %.1f s: nothing depends on it",
-			d.Host, len(d.VMs), d.Volumes, d.TotalMs/1000)
+		e.Message("host %s has handed over %s and %s in %.1f s: nothing depends on it",
+			d.Host, plural.Count(len(d.VMs), "VM"), plural.Count(d.Volumes, "other volume"), d.TotalMs/1000)
 	}
 	return nil
 }

@@ -12,6 +12,7 @@ import (
 	"scstore/cmd/scstore/internal/flags"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 func newSiteFailover(e *cli.Env) *cobra.Command {
@@ -106,7 +107,7 @@ func printSiteReport(e *cli.Env, r api.SiteReport, verb, pastVerb string) error 
 			volumes += 1 + len(item.With)
 		}
 	}
-	counts := show.Counted(machines, "VM", "VMs") + " and " + show.Counted(volumes, "other volume", "other volumes")
+	counts := plural.Count(machines, "VM") + " and " + plural.Count(volumes, "other volume")
 	switch {
 	case len(r.Items) == 0:
 		e.Message("nothing is left to %s %s", verb, r.Place)

@@ -76,7 +76,7 @@ func pin(ctx context.Context, e *cli.Env, addr api.Addr) (api.Addr, error) {
 func logIn(ctx context.Context, e *cli.Env, addr api.Addr, user string) error {
 	path := e.LoginPath()
 	if path == "" {
-		return scstore.Hint(fmt.Errorf("there is no folder for the login: %w", scstore.ErrInvalid), "set HOME or XDG_CONFIG_HOME")
+		return scstore.Hint(fmt.Errorf("there is no directory for the login: %w", scstore.ErrInvalid), "set HOME or XDG_CONFIG_HOME")
 	}
 	addr, err := pin(ctx, e, addr)
 	if err != nil {
@@ -106,8 +106,8 @@ func logIn(ctx context.Context, e *cli.Env, addr api.Addr, user string) error {
 	}
 	e.Message("logged in at %s as %s, until %s", addr.Place(), user, l.Token.ExpiresAt.Local().Format(time.DateTime))
 	if l.Token.ReadOnly {
-		e.Message("this host has no majority, so the login is read-only and works only on this host: " +
-			"log in again when the majority is back")
+		e.Message("this host has no quorum, so the login is read-only and works only on this host: " +
+			"log in again when the quorum is back")
 	}
 	if e.Getenv("SCSTORE_API") != "" {
 		e.Message("SCSTORE_API is set, and takes precedence over the login")

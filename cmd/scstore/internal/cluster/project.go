@@ -17,6 +17,7 @@ import (
 	"scstore/cmd/scstore/internal/flags"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 // NewProject returns the command "scstore project" with its subcommands.
@@ -142,8 +143,8 @@ func newProjectRemove(e *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			e.Message("%s project %s and the roles of %d members; its %d volumes and %d VMs stay",
-				removedText(dryRun), p.Name, len(p.Members), p.Used.Volumes, p.Used.Machines)
+			e.Message("%s project %s and the roles of %s; its %s and %s stay", removedText(dryRun), p.Name,
+				plural.Count(len(p.Members), "member"), plural.Count(p.Used.Volumes, "volume"), plural.Count(p.Used.Machines, "VM"))
 			return e.Print(p, nil)
 		}),
 	}

@@ -15,6 +15,7 @@ import (
 	"scstore/cmd/scstore/internal/flags"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/shell"
 )
 
@@ -247,7 +248,7 @@ func newHostRemove(e *cli.Env) *cobra.Command {
 		Short: "remove a host from the cluster permanently",
 		Long: `Permanently remove a host from the cluster. The host no longer counts towards the quorum,
 its key is refused, and its copies are forgotten. The machine can only rejoin as a
-new host, with an empty folder and a new token. You do not need to remove a host that was
+new host, with an empty data directory and a new token. You do not need to remove a host that was
 merely stopped: it catches up when it starts.
 
 The command is refused if only this host has the newest data of a volume, or if a port uses
@@ -265,7 +266,7 @@ The command lists the secrets that remain on the host's disk, and how to replace
 			if r.DryRun {
 				verb = "would remove"
 			}
-			e.Message("%s host %q, which has copies of %d volumes", verb, r.Host, r.Records)
+			e.Message("%s host %q, which has copies of %s", verb, r.Host, plural.Count(r.Records, "volume"))
 			if len(r.Only) > 0 {
 				e.Message("it writes, or is the only host with the newest data of: %s", strings.Join(r.Only, ", "))
 			}

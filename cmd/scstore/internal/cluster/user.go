@@ -10,6 +10,7 @@ import (
 
 	"scstore/cmd/scstore/internal/cli"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 const rolesHelp = `A role applies to one project, or to the whole cluster:
@@ -182,7 +183,8 @@ func newUserRemove(e *cli.Env) *cobra.Command {
 			if err != nil {
 				return err
 			}
-			e.Message("%s user %s (%s) with %d tokens and certificates", removedText(dryRun), u.Name, rolesText(u.Roles...), u.Tokens)
+			e.Message("%s user %s (%s) with %s", removedText(dryRun), u.Name, rolesText(u.Roles...),
+				plural.Phrase(u.Tokens, "token or certificate", "tokens and certificates"))
 			return e.Print(u, nil)
 		}),
 	}

@@ -13,6 +13,7 @@ import (
 	"scstore/cmd/scstore/internal/cli"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 // difference is the result of volume diff with --json.
@@ -46,7 +47,7 @@ volume export --since writes only these ranges.`,
 				out.Ranges = append(out.Ranges, d.Ranges...)
 				next, more = d.NextBytes, d.NextBytes != 0
 			}
-			e.Message("%s in %d ranges", show.Size(out.ChangedBytes), len(out.Ranges))
+			e.Message("%s in %s", show.Size(out.ChangedBytes), plural.Count(len(out.Ranges), "range"))
 			return e.Print(out, func(w io.Writer) {
 				fmt.Fprintln(w, "OFFSET\tLENGTH")
 				for _, r := range out.Ranges {

@@ -31,7 +31,7 @@ func scratchFor(ctx context.Context, e *cli.Env) scratch {
 		})
 	}
 	if _, err := os.Stat(status.ScratchDir); errors.Is(err, fs.ErrNotExist) { // The socket may be forwarded from another machine.
-		return scratch{cli.ScratchFolder(), math.MaxInt64, "set TMPDIR to a folder with more space, or unpack the file first"}
+		return scratch{cli.ScratchFolder(), math.MaxInt64, "set TMPDIR to a directory with more space, or unpack the file first"}
 	}
 	const remedy = "an encrypted host unpacks in its data directory, with half of the free space: free some, or unpack the file first"
 	return scratch{status.ScratchDir, status.Store.DiskFreeBytes / 2, remedy}

@@ -16,6 +16,7 @@ import (
 	"scstore"
 	"scstore/cmd/scstore/internal/cli"
 	"scstore/cmd/scstore/internal/flags"
+	"scstore/internal/base/plural"
 	"scstore/internal/bench"
 )
 
@@ -70,7 +71,7 @@ func NewBench(e *cli.Env) *cobra.Command {
 			if o.Dir == "" {
 				o.Dir, err = os.MkdirTemp(cli.ScratchFolder(), "scstore-bench-")
 				if err != nil {
-					return fmt.Errorf("make a folder: %w", err)
+					return fmt.Errorf("make a directory: %w", err)
 				}
 				defer func() { _ = os.RemoveAll(o.Dir) }() // the measurement is valid even if its folder stays
 			}
@@ -84,7 +85,7 @@ func NewBench(e *cli.Env) *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar(&o.Dir, "dir", "", "an existing folder on the file system to measure (default: a new one in TMPDIR or /var/tmp)")
+	f.StringVar(&o.Dir, "dir", "", "an existing directory on the file system to measure (default: a new one in TMPDIR or /var/tmp)")
 	f.BoolVar(&o.Quick, "quick", false, "take only a few minutes; do not publish these figures")
 	f.BoolVar(&kill, "kill", false, "kill a host under load and check for lost writes")
 	f.BoolVar(&aged.on, "aged", false, "measure on a full, overwritten and shared disk")
@@ -222,7 +223,9 @@ func benchKill(ctx context.Context, e *cli.Env, o bench.Options) error {
 	if err != nil {
 		return err
 	}
-	return e.Print(report, func(w io.Writer) { fmt.Fprintf(w, "%d kills, nothing acknowledged was lost\n", len(report.Rounds)) })
+	return e.Print(report, func(w io.Writer) {
+		fmt.Fprintf(w, "%s, nothing acknowledged was lost\n", plural.Count(len(report.Rounds), "kill"))
+	})
 }
 
 // NewBareLoop returns the server without a store with which bench compares. It is a command

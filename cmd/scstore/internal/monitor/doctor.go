@@ -13,6 +13,7 @@ import (
 	"scstore/cmd/scstore/internal/cli"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 	"scstore/internal/host"
 )
 
@@ -26,11 +27,11 @@ func NewDoctor(e *cli.Env) *cobra.Command {
 		Long: `Check a host's stored data, sockets, free space and versions. The host keeps serving during
 the check.
 
-With --dir, check the folder of a stopped host, including every file and all stored data.
+With --dir, check the data directory of a stopped host, including every file and all stored data.
 Each damaged volume is listed with its name, its ID and its unreadable ranges.
 --rebuild-index first rebuilds a damaged or lost index from the log.
 
---cluster-log checks nothing. It prints the latest decisions of the cluster as that folder
+--cluster-log checks nothing. It prints the latest decisions of the cluster as that data directory
 has them: who wrote each volume, which host had which data, and what was refused. Passwords,
 keys and user data are hidden. --volume selects the entries about one volume, which may have
 been removed or renamed since.
@@ -66,9 +67,9 @@ Exit code 20 means that the check found at least one error.`,
 			return nil
 		},
 	}
-	cmd.Flags().StringVar(&dir, "dir", "", "check this folder of a stopped host")
+	cmd.Flags().StringVar(&dir, "dir", "", "check this data directory of a stopped host")
 	cmd.Flags().BoolVar(&rebuild, "rebuild-index", false, "rebuild the index from the log first")
-	cmd.Flags().BoolVar(&log, "cluster-log", false, "print the entries of the cluster log in the folder")
+	cmd.Flags().BoolVar(&log, "cluster-log", false, "print the entries of the cluster log in the data directory")
 	cmd.Flags().StringVar(&volume, "volume", "", "print only the entries about the volume with this name or id")
 	return cmd
 }
@@ -113,7 +114,7 @@ func examine(ctx context.Context, e *cli.Env, dir string, rebuild bool) (api.Rep
 }
 
 func printReport(w io.Writer, r api.Report) {
-	fmt.Fprintf(w, "checked %s, %d findings\n", show.Size(r.VerifiedBytes), len(r.Findings))
+	fmt.Fprintf(w, "checked %s, %s\n", show.Size(r.VerifiedBytes), plural.Count(len(r.Findings), "finding"))
 	printEncryption(w, r.Encryption)
 	for _, f := range r.Findings {
 		fmt.Fprintf(w, "%s: %s: %s\n", f.Severity, f.Subject, cli.OneLine(f.Message))

@@ -7,8 +7,8 @@ import (
 	"time"
 
 	"scstore/cmd/scstore/internal/cli"
-	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 // printSafety prints the volumes without a copy, those whose owner is silent, and the hosts under maintenance.
@@ -18,7 +18,7 @@ func printSafety(w io.Writer, s *api.Safety) {
 	}
 	if s.Undecided > 0 {
 		fmt.Fprintf(w, "no copy\t%s no second copy; to give them one: %s (--copies 1 accepts it)\n",
-			show.Counted(s.Undecided, "volume has", "volumes have"), s.Advice)
+			plural.Phrase(s.Undecided, "volume has", "volumes have"), s.Advice)
 	}
 	for _, v := range s.Down[:min(len(s.Down), maxDownShown)] {
 		fmt.Fprintf(w, "down\t%s, because %s does not answer; if it stays so, %s\n", cli.OneLine(v.Name), v.Owner, cli.OneLine(v.Text))

@@ -11,6 +11,7 @@ import (
 	"scstore/cmd/scstore/internal/flags"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 // NewScrub returns the command "scstore scrub".
@@ -43,8 +44,8 @@ means that some damage could not be repaired.`,
 				return err
 			}
 			err = e.Print(report, func(w io.Writer) {
-				fmt.Fprintf(w, "%s: repaired %d blocks, compared %s with other hosts\n",
-					report.EndedAt.Local().Format(time.RFC3339), report.RepairedBlocks, show.Size(report.ComparedBytes))
+				fmt.Fprintf(w, "%s: repaired %s, compared %s with other hosts\n",
+					report.EndedAt.Local().Format(time.RFC3339), plural.Count(report.RepairedBlocks, "block"), show.Size(report.ComparedBytes))
 				printReport(w, report)
 			})
 			if err == nil && report.Worst() == api.SeverityError {

@@ -14,6 +14,7 @@ import (
 	"scstore/cmd/scstore/internal/cli"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 // state is the result of status: the host and its cluster.
@@ -135,7 +136,8 @@ func printDrains(w io.Writer, list []api.Drain) {
 		if len(d.Dependents) == 0 {
 			fmt.Fprintf(w, "drained\t%s can be switched off\n", d.Host)
 			if n := len(d.Weakened); n > 0 {
-				fmt.Fprintf(w, "while it is off\t%d placements do not hold; the first: %s\n", n, cli.OneLine(d.Weakened[0].Text))
+				fmt.Fprintf(w, "while it is off\t%s not hold; the first: %s\n",
+					plural.Phrase(n, "placement does", "placements do"), cli.OneLine(d.Weakened[0].Text))
 			}
 		} else {
 			fmt.Fprintf(w, "draining\t%s still has %s\n", d.Host, cli.OneLine(api.NameDependents(d.Dependents)))
@@ -147,19 +149,19 @@ func printStatus(w io.Writer, s api.Status) {
 	line := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
 	line("version", "%s", s.Version)
 	line("running", "pid %d for %s", s.PID, time.Since(s.StartedAt).Round(time.Second))
-	line("folder", "%s", s.Dir)
+	line("data directory", "%s", s.Dir)
 	line("api", "%s", s.API)
-	line("nbd", "%s (%d connections)", s.NBD, s.Conns)
+	line("nbd", "%s (%s)", s.NBD, plural.Count(s.Conns, "connection"))
 	for _, a := range []string{s.APITLS, s.NBDTLS} {
 		if a != "" {
 			line("tls", "%s", a)
 		}
 	}
-	line("names", "%d volumes, %d images", s.Volumes, s.Images)
+	line("names", "%s, %s", plural.Count(s.Volumes, "volume"), plural.Count(s.Images, "image"))
 	line("disk", "%s free of %s, including %s that are reclaimable",
 		show.Size(s.Store.DiskFreeBytes+s.Store.ReusableBytes), show.Size(s.Store.DiskTotalBytes), show.Size(s.Store.ReusableBytes))
-	line("log", "%s in %d segments, %s live, %s free for reuse",
-		show.Size(s.Store.LogBytes), s.Store.Segments, show.Size(s.Store.LiveBytes), show.Size(s.Store.ReusableBytes))
+	line("log", "%s in %s, %s live, %s free for reuse",
+		show.Size(s.Store.LogBytes), plural.Count(s.Store.Segments, "segment"), show.Size(s.Store.LiveBytes), show.Size(s.Store.ReusableBytes))
 	for _, l := range s.Lacking {
 		line("no space", "the copy of %s takes %s: free %s for it", l.Volume, show.Size(l.NeedsBytes), show.Size(l.LacksBytes))
 	}
@@ -170,13 +172,13 @@ func printStatus(w io.Writer, s api.Status) {
 		line("last start", "%s", s.Store.Recovery)
 	}
 	if s.Store.DamagedBlocks > 0 {
-		line("damage", "%d blocks cannot be read: see scstore doctor", s.Store.DamagedBlocks)
+		line("damage", "%s cannot be read: see scstore doctor", plural.Count(s.Store.DamagedBlocks, "block"))
 	}
 }
 
 func printCluster(w io.Writer, c api.Cluster) {
 	line := func(key, format string, args ...any) { fmt.Fprintf(w, key+"\t"+format+"\n", args...) }
-	line("cluster", "%s, %d sites, %d hosts", c.ID, len(c.Sites), len(c.Hosts))
+	line("cluster", "%s, %s, %s", c.ID, plural.Count(len(c.Sites), "site"), plural.Count(len(c.Hosts), "host"))
 	line("site", "%s, as host %s", c.Site, c.Host)
 	if c.Listen != "" {
 		line("listen", "%s, UDP", c.Listen)
@@ -186,10 +188,10 @@ func printCluster(w io.Writer, c api.Cluster) {
 		majority = "no: volumes can be read and written where they are, unless they fail over automatically or have lost a sync copy; " +
 			"nothing else can be changed"
 	}
-	line("majority", "%s", majority)
+	line("quorum", "%s", majority)
 	switch s := c.Survives; {
 	case len(s.Sites) > 0 && len(s.Not) == 0:
-		line("survives", "the loss of any one site, with a majority of the voters")
+		line("survives", "the loss of any one site, with a quorum")
 	case len(s.Sites) > 0:
 		line("survives", "the loss of %s, not of %s; %s", strings.Join(s.Sites, " or "), strings.Join(s.Not, " or "), s.Advice)
 	case s.Advice != "":
@@ -197,7 +199,7 @@ func printCluster(w io.Writer, c api.Cluster) {
 	}
 	switch s := c.Survives; {
 	case len(s.Hosts) > 0 && len(s.NotHosts) == 0:
-		line("survives", "the loss of any one host, with a majority of the voters")
+		line("survives", "the loss of any one host, with a quorum")
 	case len(s.Hosts) > 0:
 		line("survives", "the loss of any one host but %s; %s", strings.Join(s.NotHosts, " or "), s.HostAdvice)
 	case s.HostAdvice != "":

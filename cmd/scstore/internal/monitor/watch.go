@@ -12,6 +12,7 @@ import (
 	"scstore/cmd/scstore/internal/cli"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 const (
@@ -162,8 +163,8 @@ func showState(e *cli.Env, s state, problem error, picture bool) error {
 
 // stateLine describes a state in one line.
 func stateLine(s state) string {
-	text := fmt.Sprintf("%d volumes, %d images, %d connections, %s free",
-		s.Volumes, s.Images, s.Conns, show.Size(s.Store.DiskFreeBytes+s.Store.ReusableBytes))
+	text := fmt.Sprintf("%s, %s, %s, %s free", plural.Count(s.Volumes, "volume"), plural.Count(s.Images, "image"),
+		plural.Count(s.Conns, "connection"), show.Size(s.Store.DiskFreeBytes+s.Store.ReusableBytes))
 	active, reachable := 0, 0
 	for _, h := range s.Cluster.Hosts {
 		if h.State == activeState {
@@ -173,11 +174,11 @@ func stateLine(s state) string {
 			}
 		}
 	}
-	majority := "majority"
+	majority := "quorum"
 	if !s.Cluster.Majority {
-		majority = "NO majority"
+		majority = "NO quorum"
 	}
-	text += fmt.Sprintf(", %d of %d hosts reachable, %s", reachable, active, majority)
+	text += fmt.Sprintf(", %d of %s reachable, %s", reachable, plural.Count(active, "host"), majority)
 	if s.Cluster.Problem != "" {
 		text += ", " + cli.OneLine(s.Cluster.Problem)
 	}

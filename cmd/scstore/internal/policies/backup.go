@@ -15,11 +15,12 @@ import (
 	"scstore/cmd/scstore/internal/flags"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 // NewBackup returns the command "scstore backup" with its subcommands.
 func NewBackup(e *cli.Env) *cobra.Command {
-	return cli.Group("backup", "back up VMs and volumes to a folder or an S3 bucket, and restore them",
+	return cli.Group("backup", "back up VMs and volumes to a directory or an S3 bucket, and restore them",
 		newBackupTarget(e), newBackupSet(e), newBackupUnset(e), newBackupNow(e),
 		newBackupList(e), newBackupRestore(e), newBackupVerify(e), newBackupRemove(e))
 }
@@ -95,7 +96,7 @@ func setBackupPolicy(ctx context.Context, e *cli.Env, c *api.Client, req api.Set
 		e.Message("before: %s", backupFlags(out.Previous))
 	}
 	if !req.Remove && isFolder(req.Name) {
-		e.Message("the folder has %s now", show.Counted(out.Covers, "VM or volume", "VMs and volumes"))
+		e.Message("the folder has %s now", plural.Phrase(out.Covers, "VM or volume", "VMs and volumes"))
 	}
 	if !req.Remove && !req.DryRun {
 		e.Message("backups run in the background: scstore backup ls shows them, and scstore backup now waits for one")
@@ -141,7 +142,7 @@ backup rm, or set a policy.`,
 		}
 		failed := slices.DeleteFunc(slices.Clone(out.Backups), func(b api.BackupOutcome) bool { return b.Failure == "" })
 		if len(failed) > 0 {
-			return fmt.Errorf("%d of %d backups have failed", len(failed), len(out.Backups))
+			return fmt.Errorf("%d of %s failed", len(failed), plural.Count(len(out.Backups), "backup"))
 		}
 		return nil
 	})

@@ -11,6 +11,7 @@ import (
 	"scstore/cmd/scstore/internal/flags"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 func newBackupRemove(e *cli.Env) *cobra.Command {
@@ -60,7 +61,7 @@ func removeBackups(ctx context.Context, e *cli.Env, c *api.Client, req api.Remov
 	if err != nil {
 		return err
 	}
-	backups := func(n int) string { return show.Counted(n, "backup", "backups") }
+	backups := func(n int) string { return plural.Count(n, "backup") }
 	if out.DryRun {
 		e.Message("would delete up to %s of %s", backups(out.Removed), backupName(req.Name))
 	} else {

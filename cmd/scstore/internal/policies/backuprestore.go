@@ -15,6 +15,7 @@ import (
 	"scstore/cmd/scstore/internal/flags"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/shell"
 )
 
@@ -120,7 +121,7 @@ func tellRestored(e *cli.Env, out *api.Restored) {
 	if out.VM {
 		what = fmt.Sprintf("VM %q with %s", out.Name, what)
 	} else if len(out.Volumes) == 0 {
-		what = show.Counted(len(out.Settings), "missing setting", "missing settings")
+		what = plural.Count(len(out.Settings), "missing setting")
 	}
 	source := showMoment(out.Backup.At)
 	if out.OtherCluster {

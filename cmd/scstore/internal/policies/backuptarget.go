@@ -32,7 +32,7 @@ const maxSecretFileBytes = 32 << 10
 var amazonRegional = regexp.MustCompile(`[.-][a-z]{2}(-[a-z]+)+-\d+\.(vpce\.)?amazonaws\.com(\.cn)?(:\d+)?/?$`)
 
 func newBackupTarget(e *cli.Env) *cobra.Command {
-	return cli.Group("target", "manage backup targets: the folders and S3 buckets that store backups",
+	return cli.Group("target", "manage backup targets: the directories and S3 buckets that store backups",
 		newBackupTargetAdd(e), newBackupTargetSet(e), newBackupTargetList(e), newBackupTargetRemove(e))
 }
 
@@ -95,15 +95,15 @@ func newBackupTargetAdd(e *cli.Env) *cobra.Command {
 	var flags targetFlags
 	keyFile := ""
 	cmd := &cobra.Command{
-		Use:   "add NAME (s3://BUCKET/PREFIX | FOLDER) --key-file FILE",
-		Short: "add a folder or an S3 bucket as a target",
+		Use:   "add NAME (s3://BUCKET/PREFIX | DIR) --key-file FILE",
+		Short: "add a directory or an S3 bucket as a target",
 		Long: `Add a target to back up to, or to restore from. The command tests the target from every
 host.
 
 Backups are encrypted with the key in --key-file. If the file does not exist, the command
 generates a key. Keep the file outside the cluster: no backup can be restored without it.
 
-A folder, such as an NFS mount, must have the same path at all hosts. A bucket must exist. Its endpoint,
+A directory, such as an NFS mount, must have the same path at all hosts. A bucket must exist. Its endpoint,
 region and credentials come from the flags, or else from AWS_ENDPOINT_URL, AWS_REGION, AWS_ACCESS_KEY_ID
 and AWS_SECRET_ACCESS_KEY. The hosts contact nothing but that endpoint, except that Amazon's global
 one, s3.amazonaws.com, stands for the endpoint of the bucket's region.`,
@@ -254,7 +254,7 @@ objects. Running backups and restores continue there.`,
 		return e.Print(t, func(w io.Writer) { printBackupTargets(w, []api.BackupTarget{t}) })
 	})
 	flags.declare(cmd)
-	cmd.Flags().StringVar(&location, "location", "", "new folder or s3://BUCKET/PREFIX of the same target")
+	cmd.Flags().StringVar(&location, "location", "", "new directory or s3://BUCKET/PREFIX of the same target")
 	cmd.Flags().StringVar(&endpoint, "endpoint", "", "new URL of the S3 server")
 	cmd.Flags().StringVar(&region, "region", "", "new region of the bucket")
 	return cmd

@@ -13,6 +13,7 @@ import (
 	"scstore/cmd/scstore/internal/cli"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 func newBackupVerify(e *cli.Env) *cobra.Command {
@@ -49,10 +50,10 @@ a VM boots, use scstore vm drill --from TARGET.`,
 			return err
 		} else if out.DamagedBackups > 0 {
 			return fmt.Errorf("%d of %s may not restore completely: %w",
-				out.DamagedBackups, show.Counted(out.Backups, "backup", "backups"), scstore.ErrCorrupt)
+				out.DamagedBackups, plural.Count(out.Backups, "backup"), scstore.ErrCorrupt)
 		}
 		e.Message("no damage in %s: their structure and %s of data were checked",
-			show.Counted(out.Backups, "backup", "backups"), show.Size(out.ReadBytes))
+			plural.Count(out.Backups, "backup"), show.Size(out.ReadBytes))
 		return nil
 	})
 	cmd.Flags().StringVar(&req.Target, "from", "", "check only this target (default: all targets)")
@@ -68,7 +69,7 @@ func printBackupDamage(w io.Writer, list []api.BackupDamage) {
 		}
 		fmt.Fprintf(w, "%s at target %s: object %s is %s\n", backupName(d.Name), d.Target, d.Object, fault)
 		fmt.Fprintf(w, "  it belongs to %s, from %s to %s\n",
-			show.Counted(d.Backups, "backup", "backups"), showMoment(d.FirstAt), showMoment(d.LastAt))
+			plural.Count(d.Backups, "backup"), showMoment(d.FirstAt), showMoment(d.LastAt))
 		if d.Replaced {
 			fmt.Fprintln(w, "  the next backup will not need it")
 		}

@@ -13,6 +13,7 @@ import (
 	"scstore/cmd/scstore/internal/flags"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 // NewHistory returns the command "scstore history" with its subcommands.
@@ -117,8 +118,8 @@ func setHistory(ctx context.Context, e *cli.Env, c *api.Client, req api.SetHisto
 		e.Message("before: %s", historyFlags(out.Previous))
 	}
 	if out.DryRun || out.ExpiringPoints+out.ExpiringSnapshots > 0 {
-		e.Message("%s and %s %s", show.Counted(out.ExpiringPoints, "restore point", "restore points"),
-			show.Counted(out.ExpiringSnapshots, "scheduled snapshot", "scheduled snapshots"), expire)
+		e.Message("%s and %s %s", plural.Count(out.ExpiringPoints, "restore point"),
+			plural.Count(out.ExpiringSnapshots, "scheduled snapshot"), expire)
 	}
 	show.Warnings(e, out.Warnings)
 	return e.Print(out, func(w io.Writer) {

@@ -17,6 +17,7 @@ import (
 	"scstore/cmd/scstore/internal/flags"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 const limitOperand = "(VOL | FOLDER/ | --vm VM)"
@@ -109,7 +110,7 @@ func setLimit(ctx context.Context, e *cli.Env, c *api.Client, req api.SetLimit) 
 	if r := l.Rates; r != nil {
 		var parts []string
 		if r.IOPS > 0 {
-			parts = append(parts, show.Counted(int(r.IOPS), "operation", "operations"))
+			parts = append(parts, plural.Count(int(r.IOPS), "operation"))
 		}
 		if r.BytesPerSecond > 0 {
 			parts = append(parts, show.Size(r.BytesPerSecond))

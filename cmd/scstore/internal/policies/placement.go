@@ -13,6 +13,7 @@ import (
 	"scstore/cmd/scstore/internal/flags"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 // NewPlacement returns the command "scstore placement" with its subcommands.
@@ -42,7 +43,7 @@ in the room and one far away:
          depends on a site with the data, and cannot take over if that site is lost
 
 With --failover manual, you replace a lost owner with scstore volume promote. With
---failover auto, the owner needs a lease, and its I/O stalls if it cannot reach a majority
+--failover auto, the owner needs a lease, and its I/O stalls if it cannot reach a quorum
 of the sites. When the lease expires, another host takes over if it is in sync, or at most
 --max-loss behind. Such a placement is applied to all disks of a VM together.
 
@@ -167,7 +168,7 @@ func placementText(p api.Placement) string {
 	}
 	var parts []string
 	if p.LocalCopies > 0 {
-		parts = append(parts, show.Counted(p.LocalCopies, "local copy", "local copies")+" including the owner's")
+		parts = append(parts, plural.Phrase(p.LocalCopies, "local copy", "local copies")+" including the owner's")
 	}
 	if len(p.Sites) > 0 || p.CopyCount > 0 {
 		parts = append(parts, sitesText(p), p.Mode)

@@ -9,8 +9,8 @@ import (
 	"github.com/spf13/cobra"
 
 	"scstore/cmd/scstore/internal/cli"
-	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 func isFolder(name string) bool { return strings.HasSuffix(name, "/") }
@@ -28,12 +28,12 @@ func setDefault(ctx context.Context, e *cli.Env, c *api.Client, req api.SetDefau
 	if err != nil {
 		return err
 	}
-	text, changed := "none", show.Counted(d.Changed, "volume has", "volumes have")+" got another placement"
+	text, changed := "none", plural.Phrase(d.Changed, "volume has", "volumes have")+" got another placement"
 	if d.Placement != nil {
 		text = placementText(*d.Placement)
 	}
 	if d.DryRun {
-		text, changed = "would be: "+text, show.Counted(d.Changed, "volume", "volumes")+" would get another placement"
+		text, changed = "would be: "+text, plural.Count(d.Changed, "volume")+" would get another placement"
 	}
 	e.Message("default placement of %q: %s; %s", d.Folder, text, changed)
 	for _, w := range d.Warnings {

@@ -62,6 +62,6 @@ func openClaimed(ctx context.Context, e *cli.Env, o host.Options, conf *config) 
 // claim records the store of a host. Settings in a read-only folder are no reason to fail.
 func claim(e *cli.Env, conf *config, dir string) {
 	if err := host.ClaimOf(conf.path).Make(dir); err != nil {
-		newLogger(e).Warn("this host cannot tell a missing disk from a new folder", "err", err)
+		newLogger(e).Warn("this host cannot tell a missing disk from a new data directory", "err", err)
 	}
 }

@@ -63,7 +63,7 @@ func (x *encrypter) whyUnreachable(source encryption.Source) string {
 	case encryption.FileSystemOf(source.File) == "fuse.scstore":
 		return "it lies in a mount of scstore"
 	case x.conf.path == defaultConfig && (isInside(source.File, "/tmp") || isInside(source.File, "/var/tmp")):
-		return "the service does not see the machine's temporary folders"
+		return "the service does not see the machine's temporary directories"
 	}
 	return ""
 }

@@ -24,15 +24,15 @@ import (
 
 const serveHelp = `Run a host in the foreground. To run it as a systemd service instead, use scstore setup.
 
-The host keeps its data in the folder --dir, which is created if necessary. No configuration
-is required. Once the host is serving, it prints "ready" on standard error and notifies
+The host creates its data directory (--dir) if necessary, and requires no
+configuration. Once the host is serving, it prints "ready" on standard error and notifies
 systemd. SIGTERM or SIGINT stops it cleanly. A second signal stops it immediately, still
 without losing flushed writes. SIGUSR2 stops it for a restart: programs that use its mount
 wait up to 60 s for the next start, and keep their open files.
 
 Local clients connect through unix sockets with mode 0600. Anyone who can open the sockets
 has full access to the store. --socket-mode and --socket-group admit other users, who also
-need access to the folder. Sockets passed in by systemd (FileDescriptorName=nbd or api)
+need access to the data directory. Sockets passed in by systemd (FileDescriptorName=nbd or api)
 replace the default sockets, and keep their own modes.
 
 Clients on other machines use TLS:
@@ -43,7 +43,7 @@ The host listens on these addresses in addition to the sockets. Issue client cer
 with scstore nbd certificate.
 
 Every host belongs to a cluster, whose hosts agree on who writes each volume and which data
-is the newest. A new folder starts a one-host cluster at the site given by --site. Other
+is the newest. A new data directory starts a one-host cluster at the site given by --site. Other
 hosts can join once you set --listen, now or at a later start. Each needs a token from
 scstore host token. Volumes stay where they are until you move them or place them at another
 site.
@@ -54,7 +54,7 @@ advertises its machine's addresses; behind NAT, set the public address with --ad
 joining host listens on :7400 by default.
 
 A token admits one host, so keep it secret until it is used. Pass it as @FILE or in
-SCSTORE_JOIN_TOKEN, because every user of the machine can read command lines. The folder
+SCSTORE_JOIN_TOKEN, because every user of the machine can read command lines. The data directory
 remembers the cluster, --site, --name, --listen, --advertise, --witness and --spot. Other
 flags, such as --api, --nbd and --openstack, are needed at every start, so keep them in a
 settings file (--config).
@@ -70,7 +70,7 @@ A host that scstore setup --encrypt has prepared starts only with its key, from
 --data-key-file or --data-key-command. Either may also deliver the recovery key. --check
 unlocks the data directory too, as commands with --dir need after a reboot.
 
-Once scstore setup has used a settings file, the host refuses to start with an empty folder,
+Once scstore setup has used a settings file, the host refuses to start with an empty data directory,
 such as the mount point of a missing disk.`
 
 // serveFlags are the values of the flags of serve.
@@ -126,7 +126,7 @@ func checkSettings(ctx context.Context, e *cli.Env, o host.Options, conf *config
 
 func (s *serveFlags) define(f *pflag.FlagSet) {
 	o := &s.o
-	f.StringVar(&o.Dir, "dir", cli.DefaultDir, "folder in which the host stores its data")
+	f.StringVar(&o.Dir, "dir", cli.DefaultDir, "the data directory of the host")
 	doorFlags(f, o)
 	f.StringVar(&o.Site, "site", "", `this host's site (default: the site of the join token, otherwise "default")`)
 	f.StringVar(&o.Name, "name", "", "this host's name in the cluster (default: the hostname, plus a number if the name is taken)")
@@ -141,7 +141,7 @@ func (s *serveFlags) define(f *pflag.FlagSet) {
 	defineDataKey(f, &o.DataKey)
 	eventFlags(f, o)
 	scheduleFlags(f, o)
-	f.StringVar(&s.mapMemory, "map-memory", "", "memory for the extent map (default 32M)")
+	f.StringVar(&s.mapMemory, "map-memory", "", "memory for the block index (default 32M)")
 }
 
 // sized returns the options of a host with the sizes that the flags name.
@@ -190,7 +190,7 @@ func doorFlags(f *pflag.FlagSet, o *host.Options) {
 	f.StringVar(&o.TLSCert, "tls-cert", "",
 		"PEM file with the certificate for https and nbds (default: issued by the cluster's certificate authority)")
 	f.StringVar(&o.TLSKey, "tls-key", "", "PEM file with the private key for --tls-cert")
-	f.StringVar(&o.Mount, "mount", "", "mount all volumes and images on this folder (default: the folder set with scstore mount)")
+	f.StringVar(&o.Mount, "mount", "", "mount all volumes and images on this directory (default: the one set with scstore mount)")
 	f.StringVar(&o.MountNamespace, "mount-namespace", "",
 		"mount namespace in which to mount, such as /proc/1/ns/mnt, if the host runs in a private one")
 	f.StringVar(&o.NBDDefault, "nbd-default", "", "export to serve to NBD clients that do not ask for one by name")
@@ -283,7 +283,7 @@ func serve(ctx context.Context, e *cli.Env, o host.Options, conf *config) error 
 		return err
 	}
 	apiAddr, nbdAddr := h.Addrs()
-	e.Message("folder %s", h.Dir())
+	e.Message("data   %s", h.Dir())
 	e.Message("api    %s", apiAddr)
 	e.Message("nbd    %s", nbdAddr)
 	for _, a := range h.SecureAddrs() {

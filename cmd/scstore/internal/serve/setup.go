@@ -41,7 +41,7 @@ from a systemd credential that setup creates, or from --data-key-file or --data-
 On an encrypted host, repeat the command to change the data key; no data are rewritten. If
 the old key is lost, it asks for the recovery key, or reads that from standard input.
 
-After setup, the host refuses to start with an empty folder, such as the mount point of a
+After setup, the host refuses to start with an empty data directory, such as the mount point of a
 missing disk. The ID of its store is recorded next to the settings file, in a file that ends
 in .store.`
 

@@ -31,14 +31,6 @@ func Time(t time.Time) string { return t.Local().Format("2006-01-02 15:04:05 MST
 // QEMUValue doubles commas, which end a value in qemu's options.
 func QEMUValue(s string) string { return strings.ReplaceAll(s, ",", ",,") }
 
-// Counted returns a number with the singular or the plural of its noun.
-func Counted(n int, one, many string) string {
-	if n == 1 {
-		return "1 " + one
-	}
-	return fmt.Sprint(n, " ", many)
-}
-
 // Latency formats a delay in whole milliseconds.
 func Latency(ms float64) string { return fmt.Sprintf("%.0f ms", ms) }
 

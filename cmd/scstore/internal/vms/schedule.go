@@ -44,7 +44,7 @@ The scheduler moves a VM automatically only if you enable it:
 				return err
 			}
 			if !s.Majority {
-				e.Message("host %s has no majority: this may be outdated, and nothing moves", s.Host)
+				e.Message("host %s has no quorum: this may be outdated, and nothing moves", s.Host)
 			}
 			return e.Print(s, func(w io.Writer) {
 				switch {

@@ -14,6 +14,7 @@ import (
 	"scstore/cmd/scstore/internal/show"
 	"scstore/cmd/scstore/internal/volumes"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 // NewVM returns the command "scstore vm" with its subcommands.
@@ -38,8 +39,8 @@ func diskNames(vm api.VM) (names []string) {
 
 // outlineVM says what a VM consists of.
 func outlineVM(e *cli.Env, vm api.VM) {
-	e.Message("virtual machine %q: %d CPUs, %s of memory, disks %s",
-		vm.Name, vm.CPUs, show.Size(vm.MemoryBytes), strings.Join(diskNames(vm), ", "))
+	e.Message("virtual machine %q: %s, %s of memory, disks %s",
+		vm.Name, plural.Count(vm.CPUs, "CPU"), show.Size(vm.MemoryBytes), strings.Join(diskNames(vm), ", "))
 }
 
 func newVMInfo(e *cli.Env) *cobra.Command {
@@ -117,7 +118,7 @@ func printVM(w io.Writer, vm api.VM) {
 	if g := vm.Guest; g != nil {
 		some("its agent says", append([]string{g.Name}, g.Addresses...)...)
 	}
-	line("restart", "%s, %d times since it was started", vm.Restart, vm.Restarts)
+	line("restart", "%s, %s since it was started", vm.Restart, plural.Count(vm.Restarts, "time"))
 	if vm.Autostart > 0 {
 		line("autostart", "order %d", vm.Autostart)
 	}

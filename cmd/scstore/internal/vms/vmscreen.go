@@ -46,7 +46,7 @@ func showScreen(e *cli.Env, cmd *cobra.Command, c *api.Client, name string, o sc
 	_ = tried.Close() // nothing was written
 	dir, err := os.MkdirTemp("", "scstore-screen-")
 	if err != nil {
-		return fmt.Errorf("make a folder for the socket: %w", err)
+		return fmt.Errorf("make a directory for the socket: %w", err)
 	}
 	defer func() { _ = os.RemoveAll(dir) }() // a temporary folder that stays does no harm
 	network, address := "unix", filepath.Join(dir, "vnc.sock")

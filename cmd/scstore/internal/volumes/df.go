@@ -14,6 +14,7 @@ import (
 	"scstore/cmd/scstore/internal/cli"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 )
 
 const (
@@ -51,7 +52,7 @@ hosts. Data that clones share with their base count only for the base. Usage is 
 unknown for a host that is unreachable or runs an earlier release. Project members see only
 their own projects.
 
-Each host scans its extent map, which can take several seconds on a large store.`,
+Each host scans its block index, which can take several seconds on a large store.`,
 		Args: cli.OptionalName,
 		RunE: e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			s, err := c.Space(cmd.Context(), api.SpaceQuery{Name: strings.Join(args, ""), Here: here})
@@ -64,7 +65,7 @@ Each host scans its extent map, which can take several seconds on a large store.
 			}
 			err = e.Print(s, func(w io.Writer) { printSpace(w, shown) })
 			if n := len(s.Volumes) - len(shown.Volumes); n > 0 && !e.JSON {
-				e.Message("%d lines of smaller volumes are left out; --all shows them", n)
+				e.Message("%s left out; --all shows everything", plural.Phrase(n, "line of a smaller volume is", "lines of smaller volumes are"))
 			}
 			warnUnknown(e, s)
 			return err

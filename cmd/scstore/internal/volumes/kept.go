@@ -41,7 +41,7 @@ func describeKept(k api.KeptFor) string {
 		what += fmt.Sprintf(" and %d older", k.Positions-1)
 	}
 	if !k.Whole {
-		what += " as a map"
+		what += " as an index without its blocks"
 	}
 	host := "this host"
 	if k.Host != "" {

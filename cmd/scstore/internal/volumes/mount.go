@@ -20,11 +20,11 @@ func NewMount(e *cli.Env) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "mount DIR",
 		Short: "mount all volumes and images as files",
-		Long: `Mount the store on a folder of the host's machine. Volumes and images appear as files. Every
+		Long: `Mount the store on a directory of the host's machine. Volumes and images appear as files. Every
 file that a program creates in the mount is a volume, which you can move, place, snapshot
 and export over NBD.
 
-The host mounts the folder now and at every start, until you run scstore umount. Only one
+The host mounts the directory now and at every start, until you run scstore umount. Only one
 host at a time can write a file: the host that last opened it for writing. A reader on any
 host sees all writes made before it opened the file.
 
@@ -78,7 +78,7 @@ func unmountOffline(e *cli.Env, dir string, unreachable error) error {
 func withMountPoint(e *cli.Env, name string, do func(c *api.Client, dir string) (api.Mount, error)) error {
 	dir, err := filepath.Abs(name)
 	if err != nil {
-		return fmt.Errorf("find the folder %q: %w", name, err)
+		return fmt.Errorf("find the directory %q: %w", name, err)
 	}
 	return e.WithClient(func(c *api.Client) error {
 		m, err := do(c, dir)

@@ -16,6 +16,7 @@ import (
 	"scstore/cmd/scstore/internal/flags"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 	"scstore/internal/storage/users"
 )
 
@@ -38,7 +39,7 @@ destination become writable. Reads at the destination see every acknowledged wri
 volumes change owner on the first write at the destination, or when the last writer
 disconnects from the old owner.
 
-Both hosts and a majority of the sites must be reachable. If the old owner is lost, use
+Both hosts must be reachable, and need a quorum. If the old owner is lost, use
 scstore volume promote. Exit code 9 means that the connection broke during the hand-off. The
 hosts then complete or cancel the move on their own; scstore volume info shows the result.`,
 		Args: cli.SomeArgs("VOL"),
@@ -292,7 +293,7 @@ func amountText(r api.PromoteReport) string {
 		text = show.Size(*r.Bytes) + " of writes"
 	}
 	if r.Extents != nil {
-		text += " in " + show.Counted(int(*r.Extents), "place", "places")
+		text += " in " + plural.Count(int(*r.Extents), "place")
 	}
 	if r.Seconds != nil {
 		text += fmt.Sprintf(", from %.1f s", *r.Seconds)

@@ -91,7 +91,7 @@ With --libvirt, print the <disk> element for a domain (see scstore libvirt setup
 	cmd.Flags().BoolVar(&qemu, "qemu", false, "print the -blockdev and -device options of qemu instead")
 	cmd.Flags().BoolVar(&xml, "libvirt", false, "print the <disk> element for libvirt instead")
 	cmd.Flags().StringVar(&target, "target", "vda", "with --libvirt, the disk's name in the domain: vdb for a second disk, sda for SCSI")
-	cmd.Flags().StringVar(&folder, "tls", "", "connect with TLS, using the client certificate in this folder")
+	cmd.Flags().StringVar(&folder, "tls", "", "connect with TLS, using the client certificate in this directory")
 	return cmd
 }
 

@@ -18,11 +18,11 @@ func newNBDCertificate(e *cli.Env) *cobra.Command {
 	return cli.WithPasswordFlag(&cobra.Command{
 		Use:   "certificate USER DIR",
 		Short: "issue a TLS client certificate",
-		Long: `Write a client certificate, its key and the cluster's CA certificate to a folder, as
-client-cert.pem, client-key.pem and ca-cert.pem. QEMU and libnbd can use the folder (see
+		Long: `Write a client certificate, its key and the cluster's CA certificate to a directory, as
+client-cert.pem, client-key.pem and ca-cert.pem. QEMU and libnbd can use the directory (see
 scstore nbd url --tls), and so can scstore, with --host https://HOST:PORT#DIR.
 
-Anyone who has the folder can act with the user's roles (see scstore user add). The
+Anyone who has the directory can act with the user's roles (see scstore user add). The
 certificate is valid for a year, unless you revoke it with scstore token rm. The key is
 generated locally, and is never sent to the host. Run the command again to get a new
 certificate.`,
@@ -54,8 +54,8 @@ func writeCertificate(dir string, cert api.Certificate, key []byte) error {
 		err = readErr
 	}
 	if err == nil && readErr == nil && !api.SameCluster(old, []byte(cert.Authority)) {
-		return scstore.Hint(fmt.Errorf("folder %q has a certificate from another certificate authority: %w", dir, scstore.ErrExists),
-			"choose another folder")
+		return scstore.Hint(fmt.Errorf("directory %q has a certificate from another certificate authority: %w", dir, scstore.ErrExists),
+			"choose another directory")
 	}
 	for _, file := range []struct {
 		name    string

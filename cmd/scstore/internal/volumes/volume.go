@@ -17,6 +17,7 @@ import (
 	"scstore/cmd/scstore/internal/imagefile"
 	"scstore/cmd/scstore/internal/show"
 	"scstore/internal/api"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/shell"
 )
 
@@ -314,7 +315,7 @@ func printInfo(w io.Writer, v api.Volume, here api.Space) {
 		line("created", "%s", v.CreatedAt.Local().Format(time.RFC3339))
 	}
 	if n := len(v.DamagedAt); n > 0 {
-		line("damage", "%d blocks cannot be read, the first at byte %d", n, v.DamagedAt[0])
+		line("damage", "%s cannot be read, the first at byte %d", plural.Count(n, "block"), v.DamagedAt[0])
 	}
 }
 

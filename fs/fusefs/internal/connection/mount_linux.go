@@ -37,11 +37,11 @@ func (p Point) checkFolder() error {
 	err := unix.Stat(p.Dir, &here)
 	switch {
 	case errors.Is(err, unix.ENOENT):
-		return scstore.Hint(fmt.Errorf("no such folder: %w", scstore.ErrNotFound), "create the folder first")
+		return scstore.Hint(fmt.Errorf("no such directory: %w", scstore.ErrNotFound), "create the directory first")
 	case err != nil:
 		return err
 	case here.Mode&unix.S_IFMT != unix.S_IFDIR:
-		return fmt.Errorf("not a folder: %w", scstore.ErrInvalid)
+		return fmt.Errorf("not a directory: %w", scstore.ErrInvalid)
 	}
 	if err := unix.Stat(filepath.Join(p.Dir, ".."), &above); err == nil && above.Dev != here.Dev {
 		return fmt.Errorf("something is mounted there: %w", scstore.ErrBusy)
@@ -57,7 +57,7 @@ func (p Point) findDead() (bool, error) {
 	}
 	if found, err := Find(p.Namespace, p.Dir); err == nil && found.reserved() {
 		return false, scstore.Hint(fmt.Errorf("the mount there waits for another host, which restarts: %w", scstore.ErrBusy),
-			"choose another folder, or end that mount with umount")
+			"choose another directory, or end that mount with umount")
 	}
 	answer := make(chan error, 1)
 	go func() { // the kernel does not cache this, unlike attributes

@@ -11,6 +11,7 @@ import (
 
 	"scstore/internal/api"
 	"scstore/internal/api/job"
+	"scstore/internal/base/plural"
 	"scstore/internal/frontend/openstack/cloud"
 	"scstore/internal/frontend/openstack/seq"
 )
@@ -119,7 +120,7 @@ func promote(c *cloud.Call, s *instance, host string) error {
 }
 
 func lossOf(r api.PromoteReport) string {
-	loss := fmt.Sprintf("%s lost %d epochs", r.Volume, r.Epochs)
+	loss := fmt.Sprintf("%s lost %s", r.Volume, plural.Count(r.Epochs, "epoch"))
 	if r.Bytes != nil {
 		loss += fmt.Sprintf(", %d bytes", *r.Bytes)
 	}

@@ -70,7 +70,7 @@ func recall(ctx context.Context, dir disk.FS, host meta.DiskID, log Notes, equal
 	}
 	files, others, err := listFolder(dir)
 	if err != nil {
-		return nil, nil, fmt.Errorf("read the folder of facts: %w", err)
+		return nil, nil, fmt.Errorf("read the directory of facts: %w", err)
 	}
 	all := map[scstore.VolumeID]*record{}
 	of := func(id scstore.VolumeID) *record {
@@ -104,7 +104,7 @@ func recall(ctx context.Context, dir disk.FS, host meta.DiskID, log Notes, equal
 		}
 	}
 	if err := readFiles(ctx, dir, host, unread); err != nil {
-		return nil, nil, fmt.Errorf("read the folder of facts: %w", err)
+		return nil, nil, fmt.Errorf("read the directory of facts: %w", err)
 	}
 	for _, t := range log.Tables() {
 		if !table.IsBackfill(t) {

@@ -94,13 +94,13 @@ func (k *Store) Recall(ctx context.Context) (map[scstore.VolumeID]Recalled, erro
 		return nil, err
 	}
 	if len(others) > 0 {
-		k.Logger.Warn("the folder of facts holds files that are not scstore's; they are left alone", "files", others)
+		k.Logger.Warn("the directory of facts holds files that are not scstore's; they are left alone", "files", others)
 	}
 	known, branches := map[scstore.VolumeID]Recalled{}, map[scstore.VolumeID]bool{}
 	for _, c := range list {
 		for _, err := range []error{c.noteErr, c.fileErr} {
 			if errors.Is(err, scstore.ErrVersion) {
-				return nil, scstore.Hint(fmt.Errorf("facts of volume %s: %w", c.id, err), "use the version of scstore that wrote this folder")
+				return nil, scstore.Hint(fmt.Errorf("facts of volume %s: %w", c.id, err), "use the version of scstore that wrote this directory")
 			}
 		}
 		got := c.settle()

@@ -112,7 +112,7 @@ export function addTarget() {
     verb: 'Add',
     fields: [
       { name: 'name', label: 'Name' },
-      { name: 'url', label: 'Location', help: 's3://BUCKET/PREFIX, or the absolute path of a folder that all hosts share.' },
+      { name: 'url', label: 'Location', help: 's3://BUCKET/PREFIX, or the absolute path of a directory that all hosts share.' },
       { name: 'endpoint', label: 'Endpoint', half: true, when: bucket, help: 'For example https://s3.example.com.' },
       { name: 'region', label: 'Region', optional: true, half: true, when: bucket },
       { name: 'access_key', label: 'Access key', half: true, when: bucket },

@@ -45,7 +45,7 @@ export function backups(get, _cluster, target) {
     alerts([status, ...status.targets].flatMap((each) => each.warnings ?? [])),
     card('Targets', status.targets.map((t) => item(t.name, [link('backups', t.name), ' ', h('span.muted', t.url, ` (${targetFacts(t)})`)],
       hasRole('admin') && rowButton('Remove', t.name, () => removeTarget(t)))),
-    h('p.remark', status.targets.length ? 'Open a target to see all its backups, including those of removed VMs.' : 'There is no target yet. Backups go to an S3 bucket or a shared folder, encrypted.')),
+    h('p.remark', status.targets.length ? 'Open a target to see all its backups, including those of removed VMs.' : 'There is no target yet. Backups go to an S3 bucket or a shared directory, encrypted.')),
     status.restores.length > 0 && card('Restores in progress', status.restores.map((r) =>
       item(r.volume, [link('volumes', r.volume), ` from ${r.target}`, r.problem && h('div.why.bad', r.problem)], progress(r.progress)))),
     status.targets.length > 0 && card('Latest backups', table('backup', status.subjects.toSorted((a, b) => !a.problem - !b.problem || compare(a.name, b.name)), [

@@ -55,7 +55,7 @@ function protection(vms) {
 
 // survival is about the voters alone, which decide whether the cluster can change anything.
 function survival({ sites, not, advice }) {
-  const text = !sites?.length ? 'The loss of any one site leaves no majority of the voters.'
-    : `A majority of the voters is left after the loss of ${not?.length ? `${sites.join(' or ')}, but not of ${not.join(' or ')}` : 'any one site'}.`;
+  const text = !sites?.length ? 'The loss of any one site leaves no quorum.'
+    : `A quorum is left after the loss of ${not?.length ? `${sites.join(' or ')}, but not of ${not.join(' or ')}` : 'any one site'}.`;
   return h('p.muted', text, ' That says nothing about the data: see ', h('a', { href: '#/volumes' }, 'what each volume would lose'), '.', advice && [' What to do: ', remedy(advice)]);
 }
