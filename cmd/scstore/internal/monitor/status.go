@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 	"time"
 
@@ -97,12 +98,37 @@ func getState(ctx context.Context, c *api.Client) (state, error) {
 // printState prints the result of status.
 func printState(e *cli.Env, s state) error {
 	return e.Print(s, func(w io.Writer) {
+		printHealth(w, s)
 		printProblem(w, s)
 		printStatus(w, s.Status)
 		printCluster(w, s.Cluster)
 		printSafety(w, s.Safety)
 		printDrains(w, s.Drains)
 	})
+}
+
+// printHealth says that all is well, if this host knows that. Volumes without a copy are no problem, but it does not hide them.
+func printHealth(w io.Writer, s state) {
+	if !s.healthy() {
+		return
+	}
+	remark := ""
+	if s.Safety != nil && s.Safety.Undecided > 0 {
+		remark = fmt.Sprintf(", but %s no second copy", plural.Phrase(s.Safety.Undecided, "volume has", "volumes have"))
+	}
+	fmt.Fprintf(w, "healthy\tall hosts answer, and this host knows of no problem%s\n", remark)
+}
+
+// healthy reports whether nothing in the status needs attention. A host that has just gone silent is not a problem yet.
+func (s state) healthy() bool {
+	silent := func(h api.Peer) bool { return h.State == activeState && !h.Here && !h.Reachable }
+	if !s.Cluster.Majority || s.Cluster.Problem != "" || slices.ContainsFunc(s.Cluster.Hosts, silent) {
+		return false
+	}
+	if s.Safety != nil && s.Safety.DownCount > 0 {
+		return false
+	}
+	return len(s.Alerts) == 0 && len(s.Hints) == 0 && len(s.Lacking) == 0 && s.Rebuilds == nil && s.Store.DamagedBlocks == 0
 }
 
 // maxKindsShown keeps a status on one screen.

@@ -37,6 +37,33 @@ func TestStatus_WaitsUntilNoProblemSpeaksOfAnElection(t *testing.T) {
 	}
 	s.Alerts = []api.Finding{{Code: noMajorityCode}}
 	if notReady(s) == nil {
-		t.Error("the host counts as ready, although status would print that it has no majority")
+		t.Error("the host counts as ready, although status would print that it has no quorum")
+	}
+}
+
+func TestStatus_SaysHealthyOnlyIfNothingNeedsAttention(t *testing.T) {
+	const healthy = "healthy\tall hosts answer, and this host knows of no problem"
+	for name, c := range map[string]struct {
+		change func(*state)
+		want   string
+	}{
+		"all is well":            {func(*state) {}, healthy + "\n"},
+		"a removed host is gone": {func(s *state) { s.Cluster.Hosts[1] = api.Peer{State: "removed"} }, healthy + "\n"},
+		"no copy":                {func(s *state) { s.Safety.Undecided = 2 }, healthy + ", but 2 volumes have no second copy\n"},
+		"a host is silent":       {func(s *state) { s.Cluster.Hosts[1].Reachable = false }, ""},
+		"no quorum":              {func(s *state) { s.Cluster.Majority = false }, ""},
+		"an alert":               {func(s *state) { s.Alerts = []api.Finding{{}} }, ""},
+		"a volume is down":       {func(s *state) { s.Safety.DownCount = 1 }, ""},
+		"a block is damaged":     {func(s *state) { s.Store.DamagedBlocks = 1 }, ""},
+	} {
+		s := state{Safety: &api.Safety{}}
+		s.Cluster.Majority = true
+		s.Cluster.Hosts = []api.Peer{{State: activeState, Here: true}, {State: activeState, Reachable: true}}
+		c.change(&s)
+		var got strings.Builder
+		printHealth(&got, s)
+		if got.String() != c.want {
+			t.Errorf("%s: status begins with %q, want %q", name, got.String(), c.want)
+		}
 	}
 }
