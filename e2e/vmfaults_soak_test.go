@@ -45,12 +45,12 @@ func TestVM_FaultsAtEachStep(t *testing.T) {
 		step, point string // target:…: at the new host
 		faults      []vmFault
 	}{
-		{"M1", "vm:intended", []vmFault{hostLeft, diskFull}},
-		{"M3", "vm:waits", []vmFault{qemuArrives, hostLeft, linkCut}},
-		{"M4", "vm:sent", []vmFault{qemuLeft, hostArrives, noMajority, diskFull}},
-		{"M5", "vm:held", []vmFault{qemuLeft, qemuArrives, hostLeft, hostArrives, linkCut, noMajority, diskFull}},
-		{"M6", "source:released", []vmFault{qemuLeft, qemuArrives, hostLeft, hostArrives, linkCut, noMajority}},
-		{"M7", "target:applied", []vmFault{qemuLeft, qemuArrives, hostLeft, hostArrives, linkCut, noMajority, diskFull}},
+		{"step 1", "vm:intended", []vmFault{hostLeft, diskFull}},
+		{"step 2", "vm:waits", []vmFault{qemuArrives, hostLeft, linkCut}},
+		{"step 3", "vm:sent", []vmFault{qemuLeft, hostArrives, noMajority, diskFull}},
+		{"step 5", "vm:held", []vmFault{qemuLeft, qemuArrives, hostLeft, hostArrives, linkCut, noMajority, diskFull}},
+		{"step 6", "source:released", []vmFault{qemuLeft, qemuArrives, hostLeft, hostArrives, linkCut, noMajority}},
+		{"step 7", "target:applied", []vmFault{qemuLeft, qemuArrives, hostLeft, hostArrives, linkCut, noMajority, diskFull}},
 	} {
 		t.Run(row.step, func(t *testing.T) {
 			f.t = t
@@ -70,10 +70,10 @@ func TestVM_FaultsAtEachStep(t *testing.T) {
 			}
 		})
 	}
-	t.Run("M9", func(t *testing.T) { // the guest runs at the new host, which fetches the rest of its disk
+	t.Run("afterwards", func(t *testing.T) { // the guest runs at the new host, which fetches the rest of its disk
 		f.t = t
 		for _, fault := range []vmFault{linkCut, noMajority, diskFull, qemuLeft, qemuArrives, hostLeft, hostArrives} {
-			t.Logf("| M9 | %s | %s |", fault.name, f.suffer(fault, func(_, to string) {
+			t.Logf("| afterwards | %s | %s |", fault.name, f.suffer(fault, func(_, to string) {
 				f.awaitGuest(to)
 			}, func(string) {}))
 		}

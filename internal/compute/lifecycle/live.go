@@ -16,22 +16,22 @@ import (
 	"scstore/vmm"
 )
 
-// A live migration, in the steps of the design:
+// A live migration has these steps:
 //
-//	M1 the target checks memory and hypervisor; the record says that the VM migrates
-//	M3 the target starts a process that waits for memory. Its disks are connected; requests wait
-//	M4 the memory is sent while the guest runs, until all of it was sent once
-//	M2 the hand-off of the disks is intended, the target fetches their maps, the source commits
-//	M5 the guest is paused, and the rest of its memory arrives at the target
-//	M6 one log entry hands over the disks, and with them the VM
-//	M7 each host acts on that entry: the target lets the guest run, the source kills its process
+//  1. The target checks its memory and its hypervisor, and the record says that the VM migrates.
+//  2. The target starts a process that waits for memory. Its disks are connected, and their requests wait.
+//  3. The memory is sent while the guest runs, until all of it was sent once.
+//  4. The hand-off of the disks is intended, the target fetches their maps, and the source commits.
+//  5. The guest is paused, and the rest of its memory arrives at the target.
+//  6. One log entry hands over the disks, and with them the VM.
+//  7. Each host acts on that entry: the target lets the guest run, and the source kills its process.
 //
-// If anything fails before M6, the guest continues at the source. This command never decides where
+// If anything fails before step 6, the guest continues at the source. This command never decides where
 // the guest runs: the log does (package vmm).
 //
-// With post-copy, M5 sends only the guest's state, and the streams stay open until the rest of the
-// memory has followed the guest. The source's process keeps all memory, so before M6 this
-// changes nothing. After M6 a part of the memory is at each end, and a stream that breaks ends the
+// With post-copy, step 5 sends only the guest's state, and the streams stay open until the rest of the
+// memory has followed the guest. The source's process keeps all memory, so before step 6 this
+// changes nothing. After step 6 a part of the memory is at each end, and a stream that breaks ends the
 // guest: it is reported as failed, and can start from its disks.
 
 // doubtLimit is how long a VM keeps its memory for the target while the log decides nothing.
