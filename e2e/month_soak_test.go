@@ -30,7 +30,7 @@ var (
 )
 
 const (
-	upgradedRelease = "8350834" // with which the cluster begins
+	upgradedRelease = "46449f0" // with which the cluster begins
 	// elder is the host that is not restarted after its upgrade, so that whatever it leaks adds up.
 	elder = "a1"
 	// healPatience is how long a cluster may need to become healthy. It is longer than the history that a full disk may shorten.
@@ -38,7 +38,7 @@ const (
 	historyKeep  = "4m"
 )
 
-// A cluster of three sites and four hosts with small disks begins with release 0.4, is upgraded host by host, and then meets everyday
+// A cluster of three sites and four hosts with small disks begins with release 0.5, is upgraded host by host, and then meets everyday
 // commands and faults at random. Nobody repairs anything. Clients write and verify all the time: those of TestVerdict_IsWhatHappens by NBD
 // and through mounts, and testdata/scribe in a VM of scstore and in a domain of libvirt.
 //
@@ -186,10 +186,10 @@ func (m *month) somePlacement() api.Placement {
 	return p
 }
 
-// upgrade upgrades the hosts in a random order, with steps in between. Then it mounts them, because release 0.4 ends its mount.
+// upgrade upgrades the hosts in a random order, with steps in between. Then it mounts them.
 func (m *month) upgrade() {
 	for _, i := range m.dice.Perm(len(m.hosts)) {
-		for _, kind := range []string{"snapshot", "move"} { // release 0.4 may refuse a snapshot right after a move
+		for _, kind := range []string{"snapshot", "move"} {
 			m.stage++
 			m.wardStep(kind)
 		}
@@ -199,7 +199,6 @@ func (m *month) upgrade() {
 			m.restartHost(host, m.sites.Stop, 0)
 		})
 	}
-	m.do(elder, "backup target set nas")
 	for host := range m.libvirt.holders { // as the upgrade notes say
 		m.libvirt.must(m.libvirt.in(host, m.programOf(host), "--host", "unix:"+m.sites.Folder(host)+"/api.sock", "libvirt", "setup"))
 	}
