@@ -114,6 +114,11 @@ golden: ## rewrite the golden files and show the differences
 	$(GO) test $$(git grep -l '^var rewrite = flag' -- '*_test.go' ':!fs/fusefs' | xargs dirname | sed 's|^|./|') -run Golden -rewrite
 	git diff --stat -- '*/testdata/golden/*' docs/roles.md internal/api/openapi.json client
 
+.PHONY: pictures
+pictures: tools ## have the tests of the web page make the pictures of the README and the manual
+	$(GO) test -tags soak ./e2e -count=1 -timeout=40m -page.manual \
+		-run 'TestPage_(ADaysWork|ShowsAMoveAndALostSite|AllViewsWithAThousandMachines)$$'
+
 .PHONY: release-data
 release-data: tools ## record what the release COMMIT leaves to later ones: folders, commands, fields, Go packages
 	$(GO) test ./e2e -count=1 -timeout=30m -run 'TestRelease_(OtherFoldersOpenWhole|ProgramsOfLater)' -release.commit=$(COMMIT)

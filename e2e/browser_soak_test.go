@@ -27,7 +27,8 @@ import (
 )
 
 var (
-	picturesDir  = flag.String("page.pictures", "", "folder for pictures of the page")
+	picturesDir  = flag.String("page.pictures", "", "directory for pictures of the page")
+	forManual    = flag.Bool("page.manual", false, "replace the pictures in docs")
 	pagePatience = flag.Duration("page.patience", 0, "how long to wait for the page, to see a failure sooner")
 )
 
@@ -235,9 +236,23 @@ func (b *browser) look(name string) {
 			b.t.Errorf("%s%s: %q", name, v.name, faults[:min(len(faults), 5)])
 		}
 		if *picturesDir != "" {
-			picture, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
-			check(b.t, err)
-			check(b.t, os.WriteFile(filepath.Join(*picturesDir, name+v.name+".png"), picture, 0o644))
+			b.savePicture(filepath.Join(*picturesDir, name+v.name+".png"))
+		}
+		if file, shown := picturesOfManual[name+v.name]; shown && *forManual {
+			b.savePicture(filepath.Join("../docs", file))
 		}
 	}
+}
+
+// picturesOfManual are the files in docs, by the names under which the tests look at the page.
+var picturesOfManual = map[string]string{
+	"30-": "page.png", "30--phone": "page/overview-phone.png", "30-machines-shop-front": "page/machine.png",
+	"charts-dark": "page/charts-dark.png", "moving": "page/moving.png", "site-down": "page/site-down.png",
+}
+
+func (b *browser) savePicture(path string) {
+	b.t.Helper()
+	picture, err := chromedp.Run(b.ctx, chromedp.CaptureScreenshot())
+	check(b.t, err)
+	check(b.t, os.WriteFile(path, picture, 0o644))
 }
