@@ -78,8 +78,12 @@ func TestLimits_AreThoseOfTheCode(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
+	internal, err := os.ReadFile("internal/LIMITS.md")
+	if err != nil {
+		t.Fatal(err)
+	}
 	compared := 0
-	for line := range strings.Lines(string(page)) {
+	for line := range strings.Lines(string(page) + string(internal)) {
 		cells := strings.Split(line, "|")
 		if len(cells) == 1 || cells[1] == " Limit " || cells[1] == "---" {
 			continue

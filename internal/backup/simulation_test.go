@@ -627,6 +627,11 @@ func seeds(t *testing.T, few uint64) (first, end uint64) {
 	return first, first + testkit.Cases(few, *simSeeds)
 }
 
+// TestSimulation_EveryBackupThatWasDoneRestores runs up to four clusters against one target, in virtual time. The backup code and
+// the log's state machine are real, and disks are models. The target gives short, empty and stale listings, fails requests, is
+// emptied, fills up, refuses deletes, and has a wrong clock, foreign objects and flipped bits. Hosts are killed, and put back from
+// old archives. A model that never reads a ledger checks each deletion and each choice of a backup, and restores every backup that
+// was reported as done. A seed repeats exactly, including the random bytes of the format.
 func TestSimulation_EveryBackupThatWasDoneRestores(t *testing.T) {
 	counts := map[string]int{}
 	first, end := seeds(t, 12)

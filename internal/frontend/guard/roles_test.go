@@ -18,31 +18,27 @@ import (
 	"scstore/internal/host"
 )
 
-var rewrite = flag.Bool("rewrite", false, "write the table of docs/roles.md")
+var rewrite = flag.Bool("rewrite", false, "write the lists of docs/roles.md")
 
 // TestGolden_RolesOfRoutes tries each route with each role at a real host, and compares the answers with the
-// table for users. The records in the paths do not exist, and the bodies are malformed.
+// lists for users. The records in the paths do not exist, and the bodies are malformed.
 func TestGolden_RolesOfRoutes(t *testing.T) {
 	t.Parallel()
 	h, ctx := serve(t, host.Options{}), t.Context()
 	must(h.CreateNetwork(ctx, api.CreateNetwork{Name: "blue", Subnet: "10.99.0.0/24"}))
 	must(h.CreateProject(ctx, api.SetProject{Name: "prod", Networks: []string{"blue"}}))
 	must(h.CreateProject(ctx, api.SetProject{Name: "other"}))
-	var table strings.Builder
-	table.WriteString("| route | no account | no role | admin of another project |")
 	tokens := []string{"", h.user(t, "idle", "", scstore.RoleNone), h.user(t, "stranger", "other", scstore.RoleAdmin)}
 	for _, project := range []string{"prod", ""} {
 		for role := scstore.RoleReader; role <= scstore.RoleAdmin; role++ {
 			tokens = append(tokens, h.user(t, project+role.String(), project, role))
-			fmt.Fprintf(&table, " %s%s |", map[string]string{"": "cluster "}[project], role)
 		}
 	}
-	table.WriteString("\n|" + strings.Repeat("---|", len(tokens)+1) + "\n")
+	routes := map[string][]string{} // by audience.admitted
 	fill := strings.NewReplacer("networks/{name}", "networks/blue", "{name}", "prod%2Fnone", "{dir}", url.PathEscape(t.TempDir()+"/no/folder"), "{$}", "", "{", "", "}", "")
 	for _, endpoint := range api.Endpoints() {
 		route := endpoint.Route
-		table.WriteString("| `" + route + "` |")
-		body := ""
+		body, admitted := "", ""
 		if route[0] == 'P' {
 			body = "{"
 		}
@@ -50,23 +46,48 @@ func TestGolden_RolesOfRoutes(t *testing.T) {
 			_, answer := h.raw(t, token, fill.Replace(route)+"?follow=0&seconds=1", body)
 			switch {
 			case strings.Contains(answer, "of different versions"):
-				t.Errorf("%s has a rule, and no handler", route)
+				t.Fatalf("%s has a rule, and no handler", route)
 			case strings.Contains(answer, `"code":"denied"`), strings.Contains(answer, "outside of your projects"):
-				table.WriteString(" |")
+				admitted += "0"
 			default:
-				table.WriteString(" yes |")
+				admitted += "1"
 			}
 		}
-		table.WriteString("\n")
+		routes[admitted] = append(routes[admitted], route)
+	}
+	lists := ""
+	for _, a := range audiences {
+		lists += fmt.Sprintf("\n## %s\n\n    %s\n", a.title, strings.Join(routes[a.admitted], "\n    "))
+		delete(routes, a.admitted)
+	}
+	if len(routes) > 0 {
+		t.Errorf("these routes admit accounts that no heading describes: %v", routes)
 	}
 	const path = "../../../docs/roles.md"
 	page := string(must(os.ReadFile(path)))
-	text, _, _ := strings.Cut(page, "| route")
+	text, _, _ := strings.Cut(page, "\n## ")
 	if *rewrite {
-		check(t, os.WriteFile(path, []byte(text+table.String()), 0o644))
-	} else if page != text+table.String() {
-		t.Errorf("%s differs from the answers; if they are right, run make golden:\n%s", path, table.String())
+		check(t, os.WriteFile(path, []byte(text+lists), 0o644))
+	} else if page != text+lists {
+		t.Errorf("%s differs from the answers; if they are right, run make golden:\n%s", path, lists)
 	}
+}
+
+// audience is a heading of docs/roles.md. admitted has a digit for each of these callers: one without an account, one without a
+// role, the admin of another project, the three roles in the project, and the three in the cluster.
+type audience struct{ admitted, title string }
+
+var audiences = []audience{
+	{"111111111", "No account"},
+	{"011111111", "Any account"},
+	{"001111111", "Reader of any project"},
+	{"001011011", "Operator of any project"},
+	{"001001001", "Admin of any project"},
+	{"000111111", "Reader of the project"},
+	{"000011011", "Operator of the project"},
+	{"000000111", "Reader of the cluster"},
+	{"000000011", "Operator of the cluster"},
+	{"000000001", "Admin of the cluster"},
 }
 
 // leastRoles has the calls of the service by the least role that passes the guard, for the name prod/x.
