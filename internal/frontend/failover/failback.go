@@ -11,6 +11,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/api/job"
+	"scstore/internal/base/plural"
 	"scstore/internal/base/retry"
 	"scstore/internal/base/shell"
 	"scstore/internal/control"
@@ -120,7 +121,8 @@ func (f *failback) awaitCopies(ctx context.Context, totalBytes int64, progress f
 	what := retry.For{What: "the copies at " + f.report.Place + " to catch up", Err: scstore.ErrUnreachable}
 	_ = retry.Follow(retry.Ensure(ctx), what, catchUpPatience, catchUpInterval, look) // Those that are behind then stay, and say why.
 	if f.req.DryRun && len(behind) > 0 {
-		warning := fmt.Sprintf("%d of them have yet to catch up at %s, and the failback would wait for that", len(behind), f.report.Place)
+		warning := fmt.Sprintf("%s yet to catch up at %s, and the failback would wait for that",
+			plural.Phrase(len(behind), "of them has", "of them have"), f.report.Place)
 		f.report.Warnings = append(f.report.Warnings, warning)
 		return nil
 	}
@@ -180,19 +182,28 @@ func (f *failback) move(ctx context.Context, i int, isBehind bool) error {
 		return err
 	}
 	for _, path := range u.Paths {
-		if f.req.DryRun {
-			break
-		}
-		moved, err := f.Volumes.Move(step(ctx), path, api.Move{To: to, IfUnused: true}, nil)
-		if errors.Is(err, scstore.ErrBusy) {
+		var err error
+		if to, err = f.moveVolume(ctx, path, to); errors.Is(err, scstore.ErrBusy) {
 			return scstore.Hint(err, "stop the program that uses it and repeat the command, or let its platform migrate the guest")
 		} else if err != nil {
 			return err
 		}
-		to, _, _ = f.outlook.Find(moved.To) // The other disks of a guest go to the same host.
 	}
 	item.To, item.Loss = to, api.LossNothing
 	return nil
+}
+
+// moveVolume moves a volume unless it is in use, and returns the place to which the other disks of its guest must follow.
+func (f *failback) moveVolume(ctx context.Context, path, to string) (string, error) {
+	if f.req.DryRun {
+		return to, f.Volumes.CheckUnused(step(ctx), path)
+	}
+	moved, err := f.Volumes.Move(step(ctx), path, api.Move{To: to, IfUnused: true}, nil)
+	if err != nil {
+		return "", err
+	}
+	host, _, _ := f.outlook.Find(moved.To)
+	return host, nil
 }
 
 // addBranches names the branches of the units, and the former owners that may still bring one.

@@ -37,6 +37,7 @@ type Cluster interface {
 type Volumes interface {
 	PromoteWithout(ctx context.Context, name string, req api.Promote, silent []meta.HostID) (api.PromoteReport, error)
 	Move(ctx context.Context, name string, req api.Move, progress func(done, total int64)) (api.MoveReport, error)
+	CheckUnused(ctx context.Context, name string) error
 }
 
 // Machines starts and moves VMs. *lifecycle.Manager is one.

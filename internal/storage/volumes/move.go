@@ -56,6 +56,20 @@ func (m *Mover) Move(ctx context.Context, name string, req api.Move, progress fu
 	})
 }
 
+// CheckUnused returns an error unless the owner of a volume says that no program can write it, which a move with IfUnused requires.
+// Errors: ErrBusy; those of the owner.
+func (m *Mover) CheckUnused(ctx context.Context, name string) error {
+	ctx, err := m.names.Ready(ctx, name)
+	if err != nil {
+		return err
+	}
+	p, err := m.names.findVolume(ctx, name)
+	if err != nil {
+		return err
+	}
+	return m.users.checkNoWriter(ctx, p.Holder, p, nil)
+}
+
 // move hands over a volume that this host owns.
 func (m *Mover) move(ctx context.Context, p place, req api.Move, progress func(done, total int64)) (api.MoveReport, error) {
 	hosts, err := m.hostsByDisk()
