@@ -137,12 +137,40 @@ func (m *bare) startGuest(flags string) *vmConsole {
 	return c
 }
 
-func TestPackage_TwoSites(t *testing.T) {
-	a, b := bootBare(t, "ams1"), bootBare(t, "fra1")
+// bootPair boots two machines with a cable between them, and gives both the package's file.
+func bootPair(t *testing.T) (a, b *bare) {
+	a, b = bootBare(t, "ams1"), bootBare(t, "fra1")
 	tool(t, "sh", "-ec", `ip -n $0 link add cable up type veth peer name cable netns $1; ip -n $1 link set cable up
 ip -n $0 addr add 192.0.2.1/24 dev cable; ip -n $1 addr add 192.0.2.2/24 dev cable`, a.ns, b.ns)
 	a.put(deb(t, "amd64"), "scstore.deb")
 	b.put(deb(t, "amd64"), "scstore.deb")
+	return a, b
+}
+
+// If systemd went on starting a host that the cluster refuses, those starts would compete with setup for the data directory.
+func TestPackage_ARefusedHostStaysDownUntilItJoinsAgain(t *testing.T) {
+	a, b := bootPair(t)
+	a.do("dpkg --install scstore.deb; scstore setup --site ams")
+	join := func() {
+		b.do("scstore setup --join " + a.do("scstore host token --site fra") + "scstore status --wait")
+	}
+	b.do("dpkg --install scstore.deb")
+	join()
+	b.do("systemctl stop scstore")
+	a.do("systemctl stop scstore; scstore cluster recover --dir /var/lib/scstore --majority-is-lost; systemctl start scstore")
+	b.do("systemctl start scstore || true")
+	testkit.Eventually(t, "the service has given up", func() bool {
+		return b.do("systemctl show --value -p ActiveState scstore") == "failed\n"
+	})
+	if restarts := b.do("systemctl show --value -p NRestarts scstore"); restarts != "0\n" {
+		t.Errorf("systemd has started the host again %s times", strings.TrimSpace(restarts))
+	}
+	a.do("scstore status | grep 'has not joined since the cluster was recovered'")
+	join()
+}
+
+func TestPackage_TwoSites(t *testing.T) {
+	a, b := bootPair(t)
 	a.put(echoImage(t), "echo.raw")
 	address := forward(t, func() (net.Conn, error) {
 		return socketIn(t, a.ns, func() (net.Conn, error) { return net.Dial("tcp", "192.0.2.1:7443") }), nil

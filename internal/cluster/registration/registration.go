@@ -177,8 +177,9 @@ func (r *Registrar) checkFenced(ctx context.Context) {
 		earlier := r.o.File.Get().Incarnation > 1 && v.Replica(meta.GroupNamespace, host) == 0
 		if p.Links == 0 && errors.Is(p.LastErr, scstore.ErrFenced) && !earlier {
 			err := fmt.Errorf("%s refuses this host: %w", v.HostName(host), p.LastErr)
-			r.o.Fail(scstore.Hint(err, "this host was removed, copied, or restored from an older copy: join again with an empty data directory; "+
-				"if the cluster was rebuilt with scstore cluster recover, keep the data directory, and run %s", shell.Host().Join()))
+			r.o.Fail(scstore.Hint(err, "if the cluster was rebuilt with scstore cluster recover, keep the data directory, and run %s; "+
+				"otherwise this host was removed, copied, or restored from an older copy: join again with an empty data directory",
+				shell.Host().Join()))
 			return
 		}
 	}
