@@ -221,6 +221,8 @@ type Where struct {
 	Unknown   string           `json:"unknown,omitempty"` // why the two fields above are unknown, or this may be outdated
 	// OnlyAtMost says that OnlyBytes is an upper bound: the owner no longer has the position that the best copy shows.
 	OnlyAtMost bool `json:"only_at_most,omitempty"`
+	// OnlyAtSite says that OnlyBytes counts what no other site has. The local copies of the owner may have it.
+	OnlyAtSite bool `json:"only_at_site,omitempty"`
 	// OnlyForLonger says that OnlyForMs is a lower bound: the oldest write is from before a restart or a change of the owner.
 	OnlyForLonger bool          `json:"only_for_longer,omitempty"`
 	Tether        *Tether       `json:"tether,omitempty"`

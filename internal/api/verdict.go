@@ -66,7 +66,8 @@ const MaxVerdictSnapshots = 16
 func (v *Verdict) Describe() string {
 	successor := cmp.Or(v.Successor, "another host")
 	parts := []string{map[Loss]string{
-		LossNothing: "nothing is lost", LossUnflushed: "no flushed write is lost", LossRecent: "the writes that only the owner has are lost", LossEverything: "all of it is lost",
+		LossNothing: "nothing is lost", LossUnflushed: "no flushed write is lost",
+		LossRecent: "the writes that no surviving copy has yet are lost", LossEverything: "all of it is lost",
 		LossBounded: fmt.Sprintf("the writes of at most %s are lost", time.Duration(v.WithinMs)*time.Millisecond),
 	}[v.Loss], map[Outcome]string{
 		OutcomeContinues: "it goes on at " + v.Owner, OutcomeTakenOver: "another host takes over: " + successor, OutcomePromote: "a person has to promote it: " + v.Why,

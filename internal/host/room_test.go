@@ -79,6 +79,9 @@ func TestRoom_ALostHostLosesNothingAndTheDistantCopyIsAsynchronous(t *testing.T)
 	back := f.offAndBack("b1")
 	f.flush("a1", "prod/db", 1, 2)
 	f.flush("a1", "prod/disk2", 1, 3)
+	if w := sure(f.hosts["a2"].Get(t.Context(), api.KindVolume, "prod/db"))(t).Where; w.OnlyBytes == 0 || !w.OnlyAtSite {
+		t.Errorf("a write that the neighbours have is not said to be at their site: %+v", w)
+	}
 	sure(f.hosts["a1"].CreateSnapshot(t.Context(), "prod/db@s", nil))(t)
 	f.off("a1")
 	back()
@@ -281,9 +284,16 @@ func TestSite_FailsOverAndBack(t *testing.T) {
 	}
 
 	back()
-	f.wantReport(sure(b.FailBack(ctx, api.SiteFailback{To: "a"}, nil))(t),
-		`prod/db to "a", started false, left out false`, `prod/app to "a", started false, left out false`,
-		`prod/off to "a", started false, left out false`, `prod/data to "a", started false, left out false`)
+	writer := b.dial(t, "prod/data")
+	for _, dryRun := range []bool{true, false} {
+		f.wantReport(sure(b.FailBack(ctx, api.SiteFailback{To: "a", DryRun: dryRun}, nil))(t),
+			`prod/db to "a", started false, left out false`, `prod/app to "a", started false, left out false`,
+			`prod/off to "a", started false, left out false`, `prod/data to "", started false, left out true`)
+	}
+	f.try(writer.Close())
+	for _, dryRun := range []bool{true, false} {
+		f.wantReport(sure(b.FailBack(ctx, api.SiteFailback{To: "a", DryRun: dryRun}, nil))(t), `prod/data to "a", started false, left out false`)
+	}
 	f.wantStates(map[string]string{"prod/app": "running at a", "prod/db": "running at a", "prod/off": "stopped at a"})
 	f.wantBlock(f.ownerOf("prod/data"), "prod/data", 1, 2)
 	f.awaitSpread("prod/data", "aab")

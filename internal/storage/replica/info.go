@@ -28,6 +28,7 @@ type Info struct {
 	// Data that only the owner has, and since when. Only the owner knows them.
 	OnlyBytes     int64
 	OnlyAtMost    bool // OnlyBytes is an upper bound
+	OnlyAtSite    bool // Local copies may have these data too, but no other site has them.
 	OnlyFor       time.Duration
 	OnlyForLonger bool  // OnlyFor is a lower bound
 	Lazy          *Lazy // nil if there is no lazy copy here
@@ -130,6 +131,7 @@ func (r *Replica) describe(v *core.View, holders []meta.DiskID) (out Info) {
 		}
 	}
 	if out.Role == RoleOwner && r.table != nil {
+		out.OnlyAtSite = v.HasLocalAndDistantCopies()
 		if out.OnlyBytes, out.OnlyAtMost = r.table.StoredSince(s.ctx, v.NewestDistant()); r.writer.exposed.since != 0 {
 			out.OnlyFor, out.OnlyForLonger = s.now()-r.writer.exposed.since, r.writer.exposed.earlier
 		}

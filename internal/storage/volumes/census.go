@@ -158,7 +158,8 @@ func (c *Census) ownProblems(e entry) []problem.Problem {
 		values := problem.Values{"source": "host " + own.source, "missing": fmt.Sprintf("%d bytes are not fetched yet", own.missing)}
 		return []problem.Problem{problem.MoveIncomplete.Of(e.Name, values)}
 	case own.age > lagLimit:
-		return []problem.Problem{problem.CopyLags.Of(e.Name, problem.Values{"lag": own.age.Round(time.Second).String()})}
+		values := problem.Values{"holder": holderOf(own.atSite), "lag": own.age.Round(time.Second).String()}
+		return []problem.Problem{problem.CopyLags.Of(e.Name, values)}
 	}
 	return nil
 }

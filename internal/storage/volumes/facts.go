@@ -248,9 +248,9 @@ func (f *facts) reasons(site meta.SiteID, hosts cluster.Hosts, w *api.Where, id 
 	}
 	if hosts[f.tenure.Holder].Site == site {
 		if w.OnlyAtMost {
-			add("host %s has up to %d bytes that no other host has", w.Owner, w.OnlyBytes)
+			add("host %s has up to %d bytes that no other %s has", w.Owner, w.OnlyBytes, holderOf(w.OnlyAtSite))
 		} else if w.OnlyBytes > 0 {
-			add("host %s has %d bytes that no other host has", w.Owner, w.OnlyBytes)
+			add("host %s has %d bytes that no other %s has", w.Owner, w.OnlyBytes, holderOf(w.OnlyAtSite))
 		}
 		if w.Unknown != "" {
 			add("%s", w.Unknown)

@@ -96,6 +96,7 @@ func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entr
 	asking.Wait()
 	addReceived(w.Copies, received, hosts.Name)
 	w.OnlyBytes, w.OnlyAtMost = alone.bytes, alone.fewer && alone.bytes > 0
+	w.OnlyAtSite = alone.atSite && alone.bytes > 0
 	w.OnlyForMs, w.OnlyForLonger = alone.age.Milliseconds(), alone.older
 	if alone.missing > 0 {
 		w.Tether = &api.Tether{Source: alone.source, MissingBytes: alone.missing, EtaMs: alone.eta.Milliseconds()}
@@ -223,6 +224,7 @@ func (c *locator) mapOf(ctx context.Context, disk meta.HostID, e entry) *api.Map
 type ownerFacts struct {
 	bytes   int64         // written, and on no other host
 	fewer   bool          // bytes is an upper bound
+	atSite  bool          // local copies may have them too
 	age     time.Duration // of the oldest of these writes
 	older   bool          // age is a lower bound
 	missing int64         // still to be fetched
@@ -230,6 +232,14 @@ type ownerFacts struct {
 	eta     time.Duration // until all are fetched; 0 if unknown
 
 	doubtful bool // the owner does not serve the volume
+}
+
+// holderOf names what alone has the bytes that ownerFacts counts.
+func holderOf(atSite bool) string {
+	if atSite {
+		return "site"
+	}
+	return "host"
 }
 
 // phaseInDoubt is the phase of a volume whose owner can't rely on what it knows of it.
@@ -256,7 +266,10 @@ func (c *locator) alone(ctx context.Context, e entry, owner meta.HostID, ask boo
 		return ownerFacts{}, fmt.Errorf("the answer is incomplete: %w", scstore.ErrInvalid)
 	}
 	w := v.Where
-	out := ownerFacts{bytes: w.OnlyBytes, fewer: w.OnlyAtMost, age: time.Duration(w.OnlyForMs) * time.Millisecond, older: w.OnlyForLonger, doubtful: w.Phase == phaseInDoubt}
+	out := ownerFacts{
+		bytes: w.OnlyBytes, fewer: w.OnlyAtMost, atSite: w.OnlyAtSite,
+		age: time.Duration(w.OnlyForMs) * time.Millisecond, older: w.OnlyForLonger, doubtful: w.Phase == phaseInDoubt,
+	}
 	if w.Tether != nil {
 		out.missing, out.source, out.eta = w.Tether.MissingBytes, w.Tether.Source, time.Duration(w.Tether.EtaMs)*time.Millisecond
 	}
@@ -269,7 +282,9 @@ func (c *locator) own(e entry) (ownerFacts, error) {
 	if err != nil {
 		return ownerFacts{}, err
 	}
-	out := ownerFacts{bytes: i.OnlyBytes, fewer: i.OnlyAtMost, age: i.OnlyFor, older: i.OnlyForLonger, doubtful: i.Doubt != nil}
+	out := ownerFacts{
+		bytes: i.OnlyBytes, fewer: i.OnlyAtMost, atSite: i.OnlyAtSite, age: i.OnlyFor, older: i.OnlyForLonger, doubtful: i.Doubt != nil,
+	}
 	if t := i.Tether; t != nil {
 		out.missing, out.source, out.eta = t.MissingBytes, c.hostName(t.Source), t.ETA
 	}

@@ -51,7 +51,11 @@ func printWhere(line func(key, format string, args ...any), w api.Where) {
 		if w.OnlyAtMost {
 			size = "up to " + size
 		}
-		line("only copy", "%s only at %s%s", size, owner, since)
+		holder := owner
+		if w.OnlyAtSite {
+			holder = "site " + w.Site
+		}
+		line("only copy", "%s only at %s%s", size, holder, since)
 	}
 	printProtection(line, w.Protection)
 	show.IfLost(line, w.IfLost)

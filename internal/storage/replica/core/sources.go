@@ -140,9 +140,14 @@ func (v *View) CountReliable() (n int) {
 	return n
 }
 
+// HasLocalAndDistantCopies reports whether the placement keeps complete copies both at the owner's site and at another.
+func (v *View) HasLocalAndDistantCopies() bool {
+	return v.Placement.Local >= 2 && len(v.Placement.Sites) >= 2 && v.Placement.Mode != meta.ModeLazy
+}
+
 // NewestDistant is NewestElsewhere without the local copies, if the placement also has distant ones. Local copies would hide their lag.
 func (v *View) NewestDistant() (at scstore.Position) {
-	if p := v.Placement; p.Local < 2 || len(p.Sites) < 2 || p.Mode == meta.ModeLazy {
+	if !v.HasLocalAndDistantCopies() {
 		return v.NewestElsewhere()
 	}
 	for _, m := range v.Replicas {

@@ -76,7 +76,8 @@ export function volume(get, cluster, name) {
       })),
       card('Protection', facts({
         'If lost now': reasons(losses(v)), 'Judged with': w?.if_lost?.site.vm && ['all disks of its VM ', w.if_lost.site.name && link('machines', w.if_lost.site.name)],
-        'Only at its owner': w?.only_bytes && `${w.only_at_most ? 'up to ' : ''}${bytes(w.only_bytes)}`, Lag: lag(v, cluster),
+        [w?.only_at_site ? 'Only at its site' : 'Only at its owner']:
+          w?.only_bytes && `${w.only_at_most ? 'up to ' : ''}${bytes(w.only_bytes)}`, Lag: lag(v, cluster),
         Copies: copies(w).map((c) => h('p', `${c.site}/${c.host} `, badge(copyState(w, c, cluster)))),
         Placement: placement && placementText(placement), Mode: placement?.mode, Failover: placement?.failover, 'In sync': w?.protection?.in_sync?.join(', '),
         'Last takeover': last && `${last.from} → ${last.to}, ${moment(last.taken_at)}`,
