@@ -144,4 +144,7 @@ func TestHostProblems_TellALostHostFromOneThatJoins(t *testing.T) {
 	if st.Incarnation = 2; hostProblems(st)[0].Kind != problem.HostNotRejoined {
 		t.Errorf("after a recovery: %q", messages(hostProblems(st)))
 	}
+	if st.Hosts[0].LastErr = scstore.ErrUnreachable; hostProblems(st)[0].Kind != problem.HostNotRejoined {
+		t.Errorf("after an attempt to connect: %q", messages(hostProblems(st)))
+	}
 }

@@ -98,6 +98,9 @@ func hostProblems(st cluster.Status) (list []problem.Problem) {
 		case h.Here || h.State == meta.HostRemoved:
 		case h.Strayed:
 			list = append(list, problem.HistoryDiverged.OfHost(h.Name, "host "+h.Name, values))
+		case h.State == meta.HostJoining && !h.Reachable && st.Incarnation > 1 && !quicnet.IsForeign(h.LastErr):
+			// Starting such a host is not enough, so this comes before the next case.
+			list = append(list, problem.HostNotRejoined.OfHost(h.Name, "cluster", values))
 		case !h.Reachable && h.LastErr != nil:
 			kind := problem.HostUnreachable
 			if quicnet.IsForeign(h.LastErr) {
@@ -108,8 +111,6 @@ func hostProblems(st cluster.Status) (list []problem.Problem) {
 		case h.Quiet && h.State == meta.HostActive: // its volumes count as unprotected long before its connection ends
 			values["error"] = "it has stopped answering"
 			list = append(list, problem.HostUnreachable.OfHost(h.Name, "cluster", values))
-		case h.State == meta.HostJoining && !h.Reachable && st.Incarnation > 1:
-			list = append(list, problem.HostNotRejoined.OfHost(h.Name, "cluster", values))
 		case h.State == meta.HostJoining:
 			list = append(list, problem.HostJoining.OfHost(h.Name, "cluster", values))
 		}

@@ -49,9 +49,10 @@ var (
 	})
 	NoMajority = declare(Kind{
 		Code: "no-majority", Severity: api.SeverityError, Delay: confirmed,
-		Text:   "no quorum since {since}{groups}",
-		Event:  "host {host} is without a quorum: it cannot change anything",
-		Remedy: "start the hosts that scstore host ls shows as not reachable: nothing can be changed without a quorum",
+		Text:  "no quorum since {since}{groups}",
+		Event: "host {host} is without a quorum: it cannot change anything",
+		Remedy: "start the hosts that scstore host ls shows as not reachable: nothing can be changed without a quorum; " +
+			"to go on without them, see scstore cluster recover --help",
 	})
 	DiskFailed = declare(Kind{
 		Code: "disk-failed", Severity: api.SeverityError, Delay: confirmed,
@@ -75,9 +76,10 @@ var (
 	})
 	HostUnreachable = declare(Kind{
 		Code: "host-unreachable", Severity: api.SeverityWarning, Delay: confirmed,
-		Text:   "host {host} of site {site} is not reachable: {error}",
-		Event:  "host {here} cannot reach host {host} of site {site}",
-		Remedy: "start it; if the host is permanently lost, remove it: scstore host remove {host}",
+		Text:  "host {host} of site {site} is not reachable: {error}",
+		Event: "host {here} cannot reach host {host} of site {site}",
+		Remedy: "start it, or go on without it: scstore site failover {site}/{host}; " +
+			"if the host is permanently lost, remove it: scstore host remove {host}",
 	})
 	HostReplaced = declare(Kind{
 		Code: "host-replaced", Severity: api.SeverityWarning, Delay: confirmed,
@@ -151,7 +153,7 @@ var (
 	})
 	CopyLags = declare(Kind{
 		Code: "copy-lags", Severity: api.SeverityWarning, Delay: lasting, ExplainedBy: unreachable,
-		Text:   "volume {name}: only this host has the writes of the last {lag}",
+		Text:   "volume {name}: only this {holder} has the writes of the last {lag}",
 		Event:  "the copies of volume {name} lag behind",
 		Remedy: "see scstore volume info",
 	})

@@ -33,8 +33,8 @@ hosts are really gone: if they are only cut off, they keep running as a separate
   1. Stop the surviving hosts, and run this command with --dry-run on each of them.
   2. Run it with --majority-is-lost on the host that knows the most decisions.
   3. Start that host, and create a join token on it for each other survivor.
-  4. Join the other survivors with --join TOKEN. They keep their volumes.
-  5. Promote the volumes of the lost hosts (scstore volume promote).
+  4. Join the other survivors with scstore setup --join TOKEN. They keep their volumes.
+  5. Continue the volumes and VMs of the lost hosts with scstore site failover.
 
 If a lost host returns, it is refused until it joins in the same way. Writes that it
 accepted in the meantime are kept as branches of their volumes.`,
@@ -53,11 +53,7 @@ accepted in the meantime are kept as branches of their volumes.`,
 			if dryRun {
 				e.Message("dry run: nothing was changed; to recover, repeat the command with --majority-is-lost instead")
 			} else {
-				e.Message("recovered; start this host (%s, with any data key), create a token for each remaining host "+
-					"(scstore host token --site SITE), and join it with %s",
-					shell.Host().Start(dir), shell.Host().Join())
-				e.Message("then remove the lost hosts, and any that were removed while this one was away, " +
-					"and run scstore cluster replace-authority")
+				printNextSteps(e, dir)
 			}
 			return e.Print(r, func(w io.Writer) { printRecovery(w, r) })
 		},
@@ -66,6 +62,15 @@ accepted in the meantime are kept as branches of their volumes.`,
 	cmd.Flags().BoolVar(&dryRun, "dry-run", false, "show what the host knows, and change nothing")
 	cmd.Flags().BoolVar(&lost, "majority-is-lost", false, "confirm that the other voters are permanently gone, and recover")
 	return cmd
+}
+
+// printNextSteps says what has to follow a recovery, in the order of the guide.
+func printNextSteps(e *cli.Env, dir string) {
+	e.Message("recovered; start this host (%s), create a token for each other survivor (scstore host token --site SITE), and join it with %s",
+		shell.Host().Start(dir), shell.Host().Join())
+	e.Message("then continue the volumes and VMs of the lost hosts with scstore site failover SITE")
+	e.Message("join those hosts in the same way if they return; otherwise remove them, and any that were removed while this one was away, " +
+		"and run scstore cluster replace-authority")
 }
 
 func printRecovery(w io.Writer, r api.Recovery) {

@@ -11,11 +11,12 @@ const places = [
   [/^(history|placement) (set|unset)$|^backup (set|unset)$/, 'Policies', 'policies'],
   [/^backup (ls|now|verify|rm|target set)$/, 'Backups', 'backups'],
   [/^trash (ls|rm)$/, 'Trash', 'trash'],
+  [/^site failover$/, 'Overview', ''],
   [/^df$/, 'Space', 'space'],
 ];
 
 // A command ends with flags and placeholders, or with one operand and its flags at the end of a clause.
-const commands = new RegExp(String.raw`\bscstore (backup target set|(?:volume|vm|host|history|placement|backup|trash) [a-z]+|df|gc|scrub|doctor|status)`
+const commands = new RegExp(String.raw`\bscstore (backup target set|site failover|(?:volume|vm|host|history|placement|backup|trash) [a-z]+|df|gc|scrub|doctor|status)`
   + String.raw`(?: (?![A-Z]+\b|-)('[^']*'|[^\s;,']+)(?=(?: --[a-z-]+)*(?:$|;)))?(?: --[a-z-]+| [A-Z]+\b[A-Z,.]*(?<!,))*`, 'g');
 
 function pointer([text, command, operand]) {
