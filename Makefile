@@ -115,7 +115,8 @@ golden: ## rewrite the golden files and show the differences
 	git diff --stat -- '*/testdata/golden/*' docs/roles.md internal/api/openapi.json client
 
 .PHONY: pictures
-pictures: tools ## have the tests of the web page make the pictures of the README and the manual
+pictures: ## have the tests of the web page make the pictures of the README and the manual
+	scripts/install-tools chromium /usr/share/novnc xorriso
 	$(GO) test -tags soak ./e2e -count=1 -timeout=40m -page.manual \
 		-run 'TestPage_(ADaysWork|ShowsAMoveAndALostSite|AllViewsWithAThousandMachines)$$'
 
