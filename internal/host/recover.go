@@ -10,6 +10,7 @@ import (
 	"scstore/consensus/meta"
 	"scstore/internal/api"
 	"scstore/internal/base/retry"
+	"scstore/internal/base/wallclock"
 	"scstore/internal/cluster"
 	"scstore/internal/storage/replica"
 	"scstore/internal/storage/volumes"
@@ -33,6 +34,9 @@ func Recover(ctx context.Context, o Options, dryRun bool) (report api.Recovery, 
 	if report = describeRemains(remains, h.disk()); dryRun {
 		report.DryRun = true
 		return report, nil
+	}
+	if err := volumes.MatchNames(remains.States, wallclock.Now().UnixNano()); err != nil {
+		return report, fmt.Errorf("match the names with the volumes: %w", err)
 	}
 	if err := remains.Recover(ctx); err != nil {
 		return report, scstore.Hint(fmt.Errorf("recover: %w", err), "repeat the command: the host cannot start until the recovery is complete")

@@ -179,7 +179,7 @@ func (c *Cleaner) removeOrphans(ctx context.Context, g meta.GroupID, seen *ages,
 	var records []meta.Record
 	err := c.Log.View(g, func(s *meta.State) {
 		for _, r := range s.Records() {
-			if r.Life == meta.Live && !r.InTrash && r.Kind != meta.KindBranch && !s.Arriving(r.ID) && s.Clones(r.ID) == 0 && mayGo(r) {
+			if needsName(s, r) && s.Clones(r.ID) == 0 && mayGo(r) {
 				records = append(records, r)
 			}
 		}
@@ -205,6 +205,11 @@ func (c *Cleaner) removeOrphans(ctx context.Context, g meta.GroupID, seen *ages,
 		}
 	}
 	return err
+}
+
+// needsName reports whether a record counts as unfinished as long as it has no name.
+func needsName(s *meta.State, r meta.Record) bool {
+	return r.Life == meta.Live && !r.InTrash && r.Kind != meta.KindBranch && !s.Arriving(r.ID)
 }
 
 // removeKept removes the snapshots of replica.Keep on which no clone is based. If a program is just
