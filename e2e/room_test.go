@@ -204,6 +204,10 @@ func (w *trial) loseTheRoom() {
 	if i := slices.IndexFunc(w.wards, func(v *ward) bool { return siteOf(v.host) != "a" }); i >= 0 {
 		w.t.Errorf("%s is at %s after the failback: %+v", w.wards[i].name, w.wards[i].host, report)
 	}
+	testkit.Eventually(w.t, "the volumes at a do not depend on the voters at b, also after a recovery there", func() bool {
+		c, err := w.clients["a1"].Cluster(w.ctx)
+		return err == nil && slices.Contains(c.Survives.Sites, "b")
+	})
 }
 
 // recoverSiteB follows the guide: it recovers the cluster at one host, and joins the other one again.

@@ -12,6 +12,7 @@ const eraCommands = 1 << 32
 func Reincarnate(s *State, survivor DiskID) {
 	s.group.Applied += eraCommands
 	if s.group.ID == GroupNamespace {
+		s.group.Level = max(s.group.Level, LevelVoters) // for the first site
 		s.members().Reincarnate(survivor)
 		return
 	}

@@ -99,7 +99,7 @@ func (s Subject) Reincarnate(survivor scstore.DiskID) {
 	s.cluster.Incarnation++
 	clear(s.tokens)
 	s.authority.Certificate, s.authority.Pending = "", false // The others get the survivor's when they join again.
-	s.firstSite = ""
+	s.keepFirstSite()                                        // If it returns, it gets most votes again.
 	for _, g := range s.members {
 		g.List = nil
 	}
