@@ -140,6 +140,8 @@ type Figures struct {
 	Version string `json:"version,omitempty"` // of its program; releases up to 0.4 do not say it
 
 	Rebuilds *Rebuilds `json:"rebuilds,omitempty"`
+
+	Problem string `json:"problem,omitempty"` // the code of the first problem in its status; releases up to 0.5 do not say it
 }
 
 // Measurements is what one host knows for the scheduler.

@@ -20,23 +20,30 @@ func (h *Host) makeFolder(ctx context.Context, path string) (scstore.VolumeID, e
 	return folder, err
 }
 
-// Measure returns this host's measurements. It adds the program's version, and says whether the disk is full.
+// Measure returns this host's measurements.
 func (h *Host) Measure(ctx context.Context, brief bool) (m api.Measurements, err error) {
 	if h.scheduling != nil {
 		m, err = h.scheduling.Measure(ctx, brief)
 	}
-	m.Full, m.RoomBytes = h.diskIsFull(), h.room(ctx)
-	m.Version, m.Rebuilds = h.o.Version, h.Census.Rebuilds()
+	h.addFigures(ctx, &m.Figures)
 	return m, err
 }
 
-// HostList adds the version of this host, and whether its disk is full. The other hosts say so in their measurements.
+// addFigures adds what the scheduler does not know of this host.
+func (h *Host) addFigures(ctx context.Context, f *api.Figures) {
+	f.Full, f.RoomBytes = h.diskIsFull(), h.room(ctx)
+	f.Version, f.Rebuilds = h.o.Version, h.Census.Rebuilds()
+	if problems := h.problems.List(); len(problems) > 0 {
+		f.Problem = problems[0].Kind.Code
+	}
+}
+
+// HostList lists the hosts with their figures.
 func (h *Host) HostList(ctx context.Context) ([]api.Peer, error) {
 	list, err := h.scheduling.HostList(ctx)
 	for _, host := range list {
 		if host.Here && host.Figures != nil {
-			host.Full, host.RoomBytes = h.diskIsFull(), h.room(ctx)
-			host.Version, host.Rebuilds = h.o.Version, h.Census.Rebuilds()
+			h.addFigures(ctx, host.Figures)
 		}
 	}
 	return list, err

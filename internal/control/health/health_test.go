@@ -136,6 +136,19 @@ func messages(problems []problem.Problem) (list []string) {
 	return list
 }
 
+func TestHostProblems_AdviseToFailOverASiteOnlyIfAllOfItIsSilent(t *testing.T) {
+	st := cluster.Status{Hosts: []cluster.HostStatus{
+		{Name: "b1", Site: "b", State: meta.HostActive, LastErr: scstore.ErrUnreachable},
+		{Name: "b2", Site: "b", State: meta.HostActive},
+	}}
+	for neighbourAnswers, want := range map[bool]string{true: "site failover b/b1;", false: "site failover b;"} {
+		st.Hosts[1].Reachable = neighbourAnswers
+		if got := problem.Findings(hostProblems(st))[0].Hint; !strings.Contains(got, want) {
+			t.Errorf("the remedy is %q, want one with %q", got, want)
+		}
+	}
+}
+
 func TestHostProblems_TellALostHostFromOneThatJoins(t *testing.T) {
 	st := cluster.Status{Hosts: []cluster.HostStatus{{Name: "b1", Site: "b", State: meta.HostJoining}}}
 	if st.Incarnation = 1; hostProblems(st)[0].Kind != problem.HostJoining {

@@ -93,7 +93,7 @@ func hostProblems(st cluster.Status) (list []problem.Problem) {
 		list = append(list, problem.ForeignCluster.OfHost(st.Host, "cluster", values))
 	}
 	for _, h := range st.Hosts {
-		values := problem.Values{"here": st.Host, "site": string(h.Site)}
+		values := problem.Values{"here": st.Host, "site": string(h.Site), "place": lostPlace(st, h)}
 		switch {
 		case h.Here || h.State == meta.HostRemoved:
 		case h.Strayed:
@@ -116,6 +116,17 @@ func hostProblems(st cluster.Status) (list []problem.Problem) {
 		}
 	}
 	return list
+}
+
+// lostPlace returns what to fail over if a host is silent: its site if no host answers there, and otherwise the host.
+func lostPlace(st cluster.Status, lost cluster.HostStatus) string {
+	answersThere := func(h cluster.HostStatus) bool {
+		return h.Site == lost.Site && h.State != meta.HostRemoved && h.Answers()
+	}
+	if slices.ContainsFunc(st.Hosts, answersThere) {
+		return string(lost.Site) + "/" + lost.Name
+	}
+	return string(lost.Site)
 }
 
 // clockProblems lists the hosts with wrong wall clocks. If this host's clock differs from those of most others, this host's
@@ -161,7 +172,7 @@ func (h *Health) copyProblems(here string) (list []problem.Problem) {
 		list = append(list, p)
 	}
 	for _, l := range h.o.Volumes.Lacking() {
-		values := problem.Values{"here": here, "needed": wholeMiB(l.NeedsBytes), "missing": wholeMiB(l.LacksBytes + 1<<20 - 1)}
+		values := problem.Values{"here": here, "needed": wholeMiB(l.NeedsBytes + 1<<20 - 1), "missing": wholeMiB(l.LacksBytes + 1<<20 - 1)}
 		list = append(list, problem.CopyLacksSpace.Of(l.Volume, values))
 	}
 	return list

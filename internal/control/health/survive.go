@@ -24,7 +24,7 @@ func survival(st cluster.Status) api.Survival {
 	survives := func(lost func(cluster.HostStatus) bool) bool {
 		return !slices.ContainsFunc(st.Groups, func(g cluster.GroupStatus) bool {
 			left := slices.DeleteFunc(slices.Clone(g.Voters), func(d meta.DiskID) bool { return !hosts[d].Answers() || lost(hosts[d]) })
-			return 2*len(left) <= len(g.Voters)
+			return !g.Majority || 2*len(left) <= len(g.Voters)
 		})
 	}
 	for _, h := range st.Hosts {
@@ -54,6 +54,9 @@ func survival(st cluster.Status) api.Survival {
 		}
 	}
 	forSites, forHosts := survivalAdvice(len(sites), silent, drained)
+	if len(silent) == 0 && slices.ContainsFunc(st.Groups, func(g cluster.GroupStatus) bool { return !g.Majority }) {
+		forSites, forHosts = noQuorumAdvice, noQuorumAdvice
+	}
 	if len(out.Not) > 0 {
 		out.Advice = forSites
 	}
@@ -62,6 +65,9 @@ func survival(st cluster.Status) api.Survival {
 	}
 	return out
 }
+
+// noQuorumAdvice is for the seconds in which a host has lost the quorum, but does not know yet which voters are silent.
+const noQuorumAdvice = "restore the quorum first"
 
 // survivalAdvice says how to survive the loss of any site, and of any host. silent are the voters that do not answer.
 func survivalAdvice(sites int, silent, drained []string) (forSites, forHosts string) {
@@ -74,6 +80,9 @@ func survivalAdvice(sites int, silent, drained []string) (forSites, forHosts str
 	switch {
 	case len(silent) > 0:
 		forHosts = fmt.Sprintf("start host %s, or replace it", strings.Join(silent, " and "))
+		if len(silent) > 1 {
+			forHosts = fmt.Sprintf("start hosts %s, or replace them", strings.Join(silent, ", "))
+		}
 		return forHosts, forHosts
 	case sites == 1:
 		return "add a second site, and a witness at a third: " + witness, forHosts

@@ -17,7 +17,7 @@ func TestSurvival_CountsTheVotersThatAnswer(t *testing.T) {
 		{"abcd", "d", "d", "start host d"},
 		{"abcde", "e", "abcde", ""},
 	} {
-		st := cluster.Status{Groups: make([]cluster.GroupStatus, 1)}
+		st := cluster.Status{Groups: []cluster.GroupStatus{{Majority: true}}}
 		for name := range strings.SplitSeq(c.sites, "") {
 			h := meta.Host{Disk: meta.DiskID(name), Name: name, Site: meta.SiteID(name), State: meta.HostActive}
 			st.Hosts, st.Groups[0].Voters = append(st.Hosts, cluster.HostStatus{Host: h, Reachable: name != c.down}), append(st.Groups[0].Voters, h.Disk)
@@ -25,6 +25,10 @@ func TestSurvival_CountsTheVotersThatAnswer(t *testing.T) {
 		got := survival(st)
 		if strings.Join(got.Sites, "") != c.survives || !strings.Contains(got.Advice, c.advice) || (got.Advice == "") != (c.advice == "") {
 			t.Errorf("%+v: got %+v", c, got)
+		}
+		st.Groups[0].Majority = false
+		if got := survival(st); len(got.Sites)+len(got.Hosts) > 0 {
+			t.Errorf("%+v, without a quorum: got %+v", c, got)
 		}
 	}
 }
@@ -38,7 +42,7 @@ func TestSurvival_NamesHostsAndSites(t *testing.T) {
 		{"a1 a2 b1 b2", "a1 a2 b1", "b2", "", "a", ""},
 		{"a1 a2 b1 b2", "a1 a2 b1", "a2", "a1 b1", "a b", "start host a2"},
 	} {
-		st := cluster.Status{Groups: make([]cluster.GroupStatus, 1)}
+		st := cluster.Status{Groups: []cluster.GroupStatus{{Majority: true}}}
 		for name := range strings.FieldsSeq(c.hosts) {
 			h := meta.Host{Disk: meta.DiskID(name), Name: name, Site: meta.SiteID(name[:1]), State: meta.HostActive}
 			st.Hosts = append(st.Hosts, cluster.HostStatus{Host: h, Reachable: name != c.down})
@@ -55,7 +59,7 @@ func TestSurvival_NamesHostsAndSites(t *testing.T) {
 }
 
 func TestSurvival_NamesADrain(t *testing.T) {
-	st := cluster.Status{Groups: []cluster.GroupStatus{{Voters: []meta.DiskID{"a"}}}}
+	st := cluster.Status{Groups: []cluster.GroupStatus{{Voters: []meta.DiskID{"a"}, Majority: true}}}
 	for _, name := range []string{"a", "b", "c"} {
 		h := meta.Host{Disk: meta.DiskID(name), Name: name, Site: meta.SiteID(name), State: meta.HostActive}
 		st.Hosts = append(st.Hosts, cluster.HostStatus{Host: h, Reachable: true})

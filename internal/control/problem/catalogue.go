@@ -78,7 +78,7 @@ var (
 		Code: "host-unreachable", Severity: api.SeverityWarning, Delay: confirmed,
 		Text:  "host {host} of site {site} is not reachable: {error}",
 		Event: "host {here} cannot reach host {host} of site {site}",
-		Remedy: "start it, or go on without it: scstore site failover {site}/{host}; " +
+		Remedy: "start it, or fail over what it still owns: scstore site failover {place}; " +
 			"if the host is permanently lost, remove it: scstore host remove {host}",
 	})
 	HostReplaced = declare(Kind{

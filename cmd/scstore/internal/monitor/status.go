@@ -23,6 +23,9 @@ type state struct {
 	api.Status
 	Cluster api.Cluster `json:"cluster"`
 	Safety  *api.Safety `json:"safety,omitempty"` // nil from a host of an earlier release
+
+	// figures are those of all hosts, which know problems that this one does not. They are asked for only if it knows of none.
+	figures []api.Peer
 }
 
 // NewStatus returns the command "scstore status".
@@ -68,6 +71,7 @@ there is no quorum, or 8 if the host is still joining.`,
 				if err != nil {
 					return err
 				}
+				s.askOtherHosts(cmd.Context(), c)
 				return printState(e, s)
 			})
 		},
@@ -95,6 +99,13 @@ func getState(ctx context.Context, c *api.Client) (state, error) {
 	return state{Status: s, Cluster: cluster, Safety: &safety}, err
 }
 
+// askOtherHosts adds the figures of all hosts, if this one knows of no problem. Without them the state is not called healthy.
+func (s *state) askOtherHosts(ctx context.Context, c *api.Client) {
+	if s.healthyHere() {
+		s.figures, _ = c.HostList(ctx)
+	}
+}
+
 // printState prints the result of status.
 func printState(e *cli.Env, s state) error {
 	return e.Print(s, func(w io.Writer) {
@@ -107,20 +118,38 @@ func printState(e *cli.Env, s state) error {
 	})
 }
 
-// printHealth says that all is well, if this host knows that. Volumes without a copy are no problem, but it does not hide them.
+// printHealth says that all is well, if every host says so. Volumes without a copy are no problem, but it does not hide them.
 func printHealth(w io.Writer, s state) {
-	if !s.healthy() {
+	if !s.healthyHere() || len(s.figures) == 0 {
+		return
+	}
+	if remarks := problemsElsewhere(s.figures); len(remarks) > 0 {
+		fmt.Fprintf(w, "elsewhere\t%s; scstore status there says more\n", cli.OneLine(strings.Join(remarks, ", ")))
 		return
 	}
 	remark := ""
 	if s.Safety != nil && s.Safety.Undecided > 0 {
 		remark = fmt.Sprintf(", but %s no second copy", plural.Phrase(s.Safety.Undecided, "volume has", "volumes have"))
 	}
-	fmt.Fprintf(w, "healthy\tall hosts answer, and this host knows of no problem%s\n", remark)
+	fmt.Fprintf(w, "healthy\tall hosts answer, and none reports a problem%s\n", remark)
 }
 
-// healthy reports whether nothing in the status needs attention. A host that has just gone silent is not a problem yet.
-func (s state) healthy() bool {
+// problemsElsewhere describes the first few other hosts that have a problem, or have not said that they have none.
+func problemsElsewhere(hosts []api.Peer) (list []string) {
+	for _, h := range hosts {
+		switch {
+		case h.Here || h.State != activeState:
+		case h.Figures == nil:
+			list = append(list, "host "+h.Name+" has not answered")
+		case h.Problem != "":
+			list = append(list, "host "+h.Name+" reports "+h.Problem)
+		}
+	}
+	return list[:min(len(list), maxKindsShown)]
+}
+
+// healthyHere reports whether nothing that this host knows needs attention. A host that has just gone silent is not a problem yet.
+func (s state) healthyHere() bool {
 	silent := func(h api.Peer) bool { return h.State == activeState && !h.Here && !h.Reachable }
 	if !s.Cluster.Majority || s.Cluster.Problem != "" || slices.ContainsFunc(s.Cluster.Hosts, silent) {
 		return false

@@ -42,23 +42,28 @@ func TestStatus_WaitsUntilNoProblemSpeaksOfAnElection(t *testing.T) {
 }
 
 func TestStatus_SaysHealthyOnlyIfNothingNeedsAttention(t *testing.T) {
-	const healthy = "healthy\tall hosts answer, and this host knows of no problem"
+	const healthy = "healthy\tall hosts answer, and none reports a problem"
+	const more = "; scstore status there says more\n"
 	for name, c := range map[string]struct {
 		change func(*state)
 		want   string
 	}{
-		"all is well":            {func(*state) {}, healthy + "\n"},
-		"a removed host is gone": {func(s *state) { s.Cluster.Hosts[1] = api.Peer{State: "removed"} }, healthy + "\n"},
-		"no copy":                {func(s *state) { s.Safety.Undecided = 2 }, healthy + ", but 2 volumes have no second copy\n"},
-		"a host is silent":       {func(s *state) { s.Cluster.Hosts[1].Reachable = false }, ""},
-		"no quorum":              {func(s *state) { s.Cluster.Majority = false }, ""},
-		"an alert":               {func(s *state) { s.Alerts = []api.Finding{{}} }, ""},
-		"a volume is down":       {func(s *state) { s.Safety.DownCount = 1 }, ""},
-		"a block is damaged":     {func(s *state) { s.Store.DamagedBlocks = 1 }, ""},
+		"all is well":             {func(*state) {}, healthy + "\n"},
+		"a removed host is gone":  {func(s *state) { s.Cluster.Hosts[1] = api.Peer{State: "removed"} }, healthy + "\n"},
+		"no copy":                 {func(s *state) { s.Safety.Undecided = 2 }, healthy + ", but 2 volumes have no second copy\n"},
+		"a host is silent":        {func(s *state) { s.Cluster.Hosts[1].Reachable = false }, ""},
+		"another host knows more": {func(s *state) { s.figures[1].Problem = "copy-lags" }, "elsewhere\thost b reports copy-lags" + more},
+		"it has not said so":      {func(s *state) { s.figures[1].Figures = nil }, "elsewhere\thost b has not answered" + more},
+		"it could not be asked":   {func(s *state) { s.figures = nil }, ""},
+		"no quorum":               {func(s *state) { s.Cluster.Majority = false }, ""},
+		"an alert":                {func(s *state) { s.Alerts = []api.Finding{{}} }, ""},
+		"a volume is down":        {func(s *state) { s.Safety.DownCount = 1 }, ""},
+		"a block is damaged":      {func(s *state) { s.Store.DamagedBlocks = 1 }, ""},
 	} {
 		s := state{Safety: &api.Safety{}}
 		s.Cluster.Majority = true
 		s.Cluster.Hosts = []api.Peer{{State: activeState, Here: true}, {State: activeState, Reachable: true}}
+		s.figures = []api.Peer{{Here: true}, {Name: "b", State: activeState, Figures: &api.Figures{}}}
 		c.change(&s)
 		var got strings.Builder
 		printHealth(&got, s)

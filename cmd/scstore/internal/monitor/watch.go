@@ -41,6 +41,7 @@ func waitReady(ctx context.Context, e *cli.Env, c *api.Client, timeout time.Dura
 		}
 		switch {
 		case err == nil:
+			s.askOtherHosts(ctx, c)
 			return printState(e, s)
 		case errors.Is(err, context.DeadlineExceeded): // during a request
 		case !passes(err):
@@ -117,6 +118,9 @@ func watchState(ctx context.Context, e *cli.Env, c *api.Client) error {
 	defer ticker.Stop()
 	for {
 		s, err := getState(ctx, c)
+		if err == nil {
+			s.askOtherHosts(ctx, c)
+		}
 		if ctx.Err() != nil {
 			return context.Cause(ctx)
 		}

@@ -41,6 +41,8 @@ function kinds(vms, { alerts = [], cluster: summary }, cluster, safety) {
     [safety.down, (v) => alert('bad', [v.vm ? 'VM ' : 'Volume ', link(v.vm ? 'machines' : 'volumes', v.name), ` is ${downText(v)}`]), safety.down_count],
     [vms.filter((vm) => vm.trouble && vm.grade !== grades.down), (vm) => alert(vm.trouble.level, ['VM ', link('machines', vm.name), ': ', vm.trouble.text])],
     [others.filter((a) => a.severity !== 'error'), (a) => alert('warn', a.message, a.hint)],
+    [others.length ? [] : cluster.hosts.filter((host) => host.problem && !host.here && !host.full),
+      (host) => alert('warn', ['Host ', link('hosts', host.name), ` reports the problem ${host.problem}.`], 'run scstore status there')],
     [safety.shortfalls, (s) => alert('warn', s.text, s.hint), safety.shortfall_count],
     [safety.maintenance, (m) => alert('warn', `Host ${m.host} is ${maintenanceText(m)}.`)],
   ];
