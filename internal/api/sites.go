@@ -44,7 +44,7 @@ type Site struct {
 	Name    string   `json:"name"`
 	ID      string   `json:"id"` // so far its name
 	Hosts   []string `json:"hosts"`
-	Voter   string   `json:"voter,omitempty"` // the host that votes for the site
+	Voter   string   `json:"voter,omitempty"` // the first of its hosts that vote
 	Volumes int      `json:"volumes"`         // owned by its hosts
 }
 
@@ -230,6 +230,8 @@ type Where struct {
 	Branches      []string      `json:"branches,omitempty"`  // NAME@diverged-FENCE
 	Protection    *Protection   `json:"protection,omitempty"`
 	IfLost        *IfLost       `json:"if_lost,omitempty"` // of a volume, or of its VM if it has one
+	// BranchHosts has the hosts at which each of Branches can be read.
+	BranchHosts map[string][]string `json:"branch_hosts,omitempty"`
 	// Kept says why the responding host keeps positions of the volume, the highest priority first.
 	Kept []KeptFor `json:"kept,omitempty"`
 	// Depends lists the data that hosts lack, and which hosts have them.

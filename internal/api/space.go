@@ -94,7 +94,7 @@ type VolumeSpace struct {
 type SnapshotSpace struct {
 	Name      string     `json:"name"` // VOLUME@SNAPSHOT
 	CreatedAt *time.Time `json:"created_at,omitempty"`
-	HasClones bool       `json:"has_clones"` // clones are based on its content
+	HasClones bool       `json:"has_clones"` // clones or branches are based on its content
 	Frees     Freed      `json:"frees"`
 }
 

@@ -351,8 +351,39 @@ func TestSite_AFailbackNamesTheBranchesThatStillWait(t *testing.T) {
 		return err == nil
 	})
 	f.wantBlock("a1", branches[0], 1, 2)
+	if at := sure(f.hosts["a1"].Get(ctx, api.KindVolume, "db"))(t).Where.BranchHosts[branches[0]]; !slices.Equal(at, []string{"a/a1"}) {
+		t.Errorf("the branch is said to be at %q", at)
+	}
 	sure(f.hosts["a1"].Remove(ctx, api.KindVolume, branches[0], api.RemoveOptions{Force: true}))(t)
 	awaitBranches(0)
+}
+
+//test:slow
+func TestSite_TheLastSourceOfANewOwnerMustStayOn(t *testing.T) {
+	t.Parallel()
+	small := smallDisk(t)
+	tune := func(o *Options) {
+		if o.Name == "a2" {
+			o.Dir = small
+		}
+	}
+	f := (&fleet{t: t, tune: tune}).open([]string{"b1", "c1", "d1"}).grow("a1", "a2")
+	sure(f.hosts["a1"].CreateVolume(t.Context(), api.CreateVolume{Name: "db", SizeBytes: 256 << 20}))(t)
+	sure(f.hosts["a1"].SetPlacement(t.Context(), "db", api.Placement{Sites: []string{"b"}}))(t)
+	c := f.hosts["a1"].dial(t, "db")
+	for mib := range int64(200) {
+		write(t, c, fill(byte(mib+1), 1<<20), mib<<20)
+	}
+	f.try(errors.Join(c.Flush(t.Context()), c.Close()))
+	f.awaitCopies(2, "db")
+	f.takeSpace(small, 140<<20) // The volume does not fit, so the new owner goes on reading from b.
+	f.off("a1")
+	sure(f.hosts["b1"].FailOver(t.Context(), api.SiteFailover{From: "a/a1", To: "a/a2"}, nil))(t)
+	testkit.Eventually(t, "site b cannot be switched off", func() bool {
+		w := sure(f.hosts["a2"].Get(t.Context(), api.KindVolume, "db"))(t).Where
+		needed := slices.ContainsFunc(w.CanSwitchOff, func(s api.SwitchOff) bool { return s.Site == "b" && !s.OK })
+		return w.Tether != nil && needed
+	})
 }
 
 //test:slow

@@ -194,6 +194,16 @@ func (f *facts) sites() (list []meta.SiteID) {
 	return list
 }
 
+// isLastSource reports whether the owner lacks data that it can now get only from a site. The exposures in the log do not show that,
+// because they also count the copies of hosts that do not answer, such as the owner before a failover.
+func (f *facts) isLastSource(site meta.SiteID, hosts cluster.Hosts, answers func(meta.HostID) bool) bool {
+	return slices.ContainsFunc(f.depends, func(l lacking) bool {
+		sources := slices.DeleteFunc(slices.Clone(l.on), func(d meta.HostID) bool { return !answers(d) })
+		elsewhere := slices.ContainsFunc(sources, func(d meta.HostID) bool { return hosts[d].Site != site })
+		return l.disk == f.tenure.Holder && len(sources) > 0 && !elsewhere
+	})
+}
+
 // reasons explains why a site cannot be switched off.
 func (f *facts) reasons(site meta.SiteID, hosts cluster.Hosts, w *api.Where, id scstore.VolumeID, names map[scstore.VolumeID]string) (list []string) {
 	add := func(format string, args ...any) {

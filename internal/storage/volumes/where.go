@@ -66,6 +66,7 @@ func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entr
 		Phase: f.tenure.Phase.String(), Fence: f.tenure.Fence, Head: f.head,
 		Copies: f.copies(hosts, outlook.Answers), Branches: branchNames(e),
 	}
+	w.BranchHosts = c.branchHosts(e, hosts)
 	if f.tenure.Phase == meta.PhaseMoving {
 		w.Announced = c.records.announced(e.ID)
 	}
@@ -102,11 +103,27 @@ func (c *locator) where(ctx context.Context, outlook *protection.Outlook, e entr
 		w.Tether = &api.Tether{Source: alone.source, MissingBytes: alone.missing, EtaMs: alone.eta.Milliseconds()}
 		_ = c.Log.View(e.group, func(s *meta.State) { w.Tether.FromBackup = s.Past().Restoring(e.ID) }) // the log only fails when the host ends
 	}
-	return w, c.addDependencies(w, e, f, hosts, ownerSilent)
+	return w, c.addDependencies(w, e, f, hosts, ownerSilent, outlook.Answers)
+}
+
+// branchHosts returns the hosts that have each branch of a volume, by the name of the branch.
+func (c *locator) branchHosts(e entry, hosts cluster.Hosts) map[string][]string {
+	if len(e.branches) == 0 {
+		return nil
+	}
+	out := map[string][]string{}
+	_ = c.Log.View(e.group, func(s *meta.State) { // The log only fails when the host ends.
+		for i, name := range branchNames(e) {
+			for _, r := range s.Replicas(e.branches[i].ID) {
+				out[name] = append(out[name], hosts.Place(r.Disk))
+			}
+		}
+	})
+	return out
 }
 
 // addDependencies says which hosts need others for a volume, and which sites can be switched off.
-func (c *locator) addDependencies(w *api.Where, e entry, f facts, hosts cluster.Hosts, ownerSilent bool) error {
+func (c *locator) addDependencies(w *api.Where, e entry, f facts, hosts cluster.Hosts, ownerSilent bool, up func(meta.HostID) bool) error {
 	names, err := c.baseNames(f)
 	if err != nil {
 		return err
@@ -117,6 +134,9 @@ func (c *locator) addDependencies(w *api.Where, e entry, f facts, hosts cluster.
 		reasons := f.reasons(site, hosts, w, e.ID, names)
 		if len(reasons) == 0 && ownerSilent {
 			reasons = []string{fmt.Sprintf("its owner, host %s, does not answer, so the copy there may be needed", w.Owner)}
+		}
+		if len(reasons) == 0 && f.isLastSource(site, hosts, up) {
+			reasons = []string{fmt.Sprintf("its owner, host %s, still fetches data, and no other host that has them answers", w.Owner)}
 		}
 		if w.IfLost != nil && w.IfLost.Host.Bypass != "" && string(site) == w.Site {
 			reasons = append(reasons, w.IfLost.Host.Bypass)

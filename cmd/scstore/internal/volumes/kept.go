@@ -17,7 +17,7 @@ var keptBecause = map[string]string{
 	"snapshot":      "a snapshot names it",
 	"history":       "it is a restore point",
 	"backup":        "the next backup sends the changes since then",
-	"clone":         "a clone is based on it",
+	"clone":         "a clone or a branch is based on it",
 	"placement":     "the placement wants a copy here",
 	"request":       "a command or a VM has asked for it, or no other host that stays has a copy",
 	"hand-off":      "a move needs it",

@@ -73,7 +73,11 @@ func printWhere(line func(key, format string, args ...any), w api.Where) {
 		line("depends", "%s lacks some of %s, which is %s", d.Host, d.Volume, on)
 	}
 	for _, b := range w.Branches {
-		line("branch", "%s: writes that are not part of the history", b)
+		at := ""
+		if hosts := w.BranchHosts[b]; len(hosts) > 0 {
+			at = ", at " + strings.Join(hosts, ", ")
+		}
+		line("branch", "%s: writes that are not part of the history%s", b, at)
 	}
 	for _, s := range w.CanSwitchOff {
 		answer := "nothing is lost if it is switched off now"
