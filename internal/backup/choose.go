@@ -227,7 +227,7 @@ func (ch *choice) errAmbiguous(ctx context.Context, list []candidate) error {
 	case slices.ContainsFunc(list, func(c candidate) bool { return c.misdated }):
 		why = "a host's clock has gone back between its backups"
 	case slices.ContainsFunc(list[1:], list[0].sharesShelf):
-		why = "its backups have several timelines, as after a host was put back from an archive"
+		why = "its backups have several timelines, as after a failover to an older copy, or after a host was put back from an archive"
 	}
 	slices.SortStableFunc(list, func(a, b candidate) int { return cmp.Compare(b.Backup.AtMs, a.Backup.AtMs) })
 	var named []string

@@ -49,7 +49,7 @@ the cluster first.`,
 				}
 			}
 			return e.WithClient(func(c *api.Client) error {
-				p := show.NewProgress(e, "fail over "+req.From, 0)
+				p := show.NewShare(e, "fail over "+req.From)
 				report, err := c.FailOver(cmd.Context(), req, p.Set)
 				if p.End(); err != nil {
 					return err
@@ -81,7 +81,7 @@ you need from them, and remove them with scstore volume rm.`,
 		Args: cli.ExactArgs("SITE"),
 		RunE: e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			req.To = args[0]
-			p := show.NewProgress(e, "fail back to "+req.To, 0)
+			p := show.NewShare(e, "fail back to "+req.To)
 			report, err := c.FailBack(cmd.Context(), req, p.Set)
 			if p.End(); err != nil {
 				return err
@@ -138,7 +138,7 @@ func printRelocations(w io.Writer, r api.SiteReport) {
 
 func lossText(item api.Relocation) string {
 	text := cmp.Or(map[api.Loss]string{
-		api.LossNothing: "nothing", api.LossUnflushed: "no flushed write", api.LossRecent: "the writes that no copy had yet",
+		api.LossNothing: "nothing", api.LossUnflushed: "only unflushed writes", api.LossRecent: "what no surviving copy had yet",
 		api.LossBounded: "the writes of at most " + show.Milliseconds(item.WithinMs), api.LossEverything: "everything",
 	}[item.Loss], "-")
 	if len(item.LostSnapshots) > 0 && item.Loss != api.LossEverything {

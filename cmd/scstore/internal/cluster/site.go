@@ -32,7 +32,7 @@ func newSiteList(e *cli.Env) *cobra.Command {
 	return &cobra.Command{
 		Use:   "ls",
 		Short: "list the sites of the cluster",
-		Long: `List the sites of the cluster. VOTER is the host that votes for the site, VOLUMES the
+		Long: `List the sites of the cluster. VOTERS are the hosts of a site that vote, VOLUMES the
 number of volumes that the site's hosts own.`,
 		Args: cli.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
@@ -40,15 +40,22 @@ number of volumes that the site's hosts own.`,
 				return e.Print(struct {
 					Sites []api.Site `json:"sites"`
 				}{c.Sites}, func(w io.Writer) {
-					fmt.Fprintln(w, "NAME\tHOSTS\tVOTER\tVOLUMES")
+					fmt.Fprintln(w, "NAME\tHOSTS\tVOTERS\tVOLUMES")
 					for _, s := range c.Sites {
 						fmt.Fprintf(w, "%s\t%s\t%s\t%d\n", s.Name,
-							show.OrDash(strings.Join(s.Hosts, ", ")), show.OrDash(s.Voter), s.Volumes)
+							show.OrDash(strings.Join(s.Hosts, ", ")), show.OrDash(strings.Join(votersOf(s, c), ", ")), s.Volumes)
 					}
 				})
 			})
 		},
 	}
+}
+
+// votersOf returns the hosts of a site that vote in any group.
+func votersOf(s api.Site, c api.Cluster) []string {
+	return slices.DeleteFunc(slices.Clone(s.Hosts), func(host string) bool {
+		return !slices.ContainsFunc(c.Groups, func(g api.Group) bool { return slices.Contains(g.Voters, host) })
+	})
 }
 
 func newSiteRemove(e *cli.Env) *cobra.Command {

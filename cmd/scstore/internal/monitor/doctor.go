@@ -79,7 +79,7 @@ func examine(ctx context.Context, e *cli.Env, dir string, rebuild bool) (api.Rep
 	var p *show.Progress
 	show := func(done, total int64) {
 		if p == nil {
-			p = show.NewProgress(e, "doctor", total)
+			p = show.NewShare(e, "doctor")
 		}
 		p.Set(done, total)
 	}

@@ -28,22 +28,32 @@ type Progress struct {
 	start time.Time
 	last  time.Time
 	ended bool
+	share bool // The numbers are only weights, so a rate would mean nothing.
 }
 
 // NewProgress starts the display for a command that processes total bytes.
 func NewProgress(e *cli.Env, label string, total int64) *Progress {
-	now := time.Now()
-	p := &Progress{label: label, total: total, start: now, last: now}
+	return (&Progress{label: label, total: total}).begin(e)
+}
+
+// NewShare starts the display for a command that weighs its steps by the sizes of volumes, but does not process that many bytes.
+func NewShare(e *cli.Env, label string) *Progress {
+	return (&Progress{label: label, share: true}).begin(e)
+}
+
+func (p *Progress) begin(e *cli.Env) *Progress {
+	p.start = time.Now()
+	p.last = p.start
 	if e.Quiet || e.JSON {
 		return p
 	}
 	if f, ok := e.Stderr.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
-		p.bar = progressbar.NewOptions64(total,
+		p.bar = progressbar.NewOptions64(p.total,
 			progressbar.OptionSetWriter(f),
-			progressbar.OptionSetDescription(label),
-			progressbar.OptionShowBytes(true),
+			progressbar.OptionSetDescription(p.label),
+			progressbar.OptionShowBytes(!p.share),
 			progressbar.OptionUseIECUnits(true),
-			progressbar.OptionSetPredictTime(true),
+			progressbar.OptionSetPredictTime(!p.share),
 			progressbar.OptionThrottle(100*time.Millisecond),
 			progressbar.OptionClearOnFinish(),
 			progressbar.OptionFullWidth(),
@@ -80,6 +90,10 @@ func (p *Progress) Set(n, total int64) {
 
 // line prints one line. Precondition: mu is held.
 func (p *Progress) line(now time.Time) {
+	if p.share {
+		fmt.Fprintf(p.out, "scstore: %s: %d %%\n", p.label, int(100*float64(p.done)/float64(max(p.total, p.done))))
+		return
+	}
 	rate := float64(p.done) / now.Sub(p.start).Seconds()
 	left := time.Duration(float64(p.total-p.done) / rate * float64(time.Second)).Round(time.Second)
 	fmt.Fprintf(p.out, "scstore: %s: %s of %s, %s/s, %s left\n", p.label, Size(p.done), Size(p.total), Size(int64(rate)), left)

@@ -8,7 +8,7 @@ import { preview, report, targets, warnings } from './common.js';
 
 const shown = 20; // A site can have thousands of volumes, and the command lists all of them.
 
-const losses = { unflushed: 'no flushed write', recent: 'the writes that no copy has yet', everything: 'everything' };
+const losses = { unflushed: 'no flushed write', recent: 'what no surviving copy has yet', everything: 'everything' };
 
 function itemText(item) {
   if (item.error) return h('strong', `${item.name} is left out: ${item.error.message}`);
