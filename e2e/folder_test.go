@@ -211,7 +211,8 @@ func (v *victim) follow(t testing.TB, refused error, at string, putBack func()) 
 	case strings.HasPrefix(hint, "move ") || strings.HasPrefix(hint, "move this file away"):
 		check(t, os.Rename(at, at+".away"))
 		return outMoved
-	case strings.HasPrefix(hint, "restore "), strings.HasPrefix(hint, "if the data directory was restored from an older copy, put the newer one back"):
+	case strings.HasPrefix(hint, "restore "),
+		strings.HasPrefix(hint, "if the data directory was restored from an older copy, put the newer one back"):
 		putBack()
 		return outPutBack
 	}

@@ -93,7 +93,8 @@ func openSuperblock(o Options) (superblock, error) {
 		return b, scstore.Hint(fmt.Errorf("open store: the segments are gone, or cannot be read: %w", scstore.ErrCorrupt),
 			"restore the segments of this store from a backup; nothing was changed")
 	case errors.Is(err, scstore.ErrCorrupt):
-		return b, scstore.Hint(fmt.Errorf("open store: %w", err), "restore the file %q in the segments directory from a backup; nothing was changed", superName)
+		return b, scstore.Hint(fmt.Errorf("open store: %w", err),
+			"restore the file %q in the segments directory from a backup; nothing was changed", superName)
 	case err != nil:
 		return b, err
 	}

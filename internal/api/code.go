@@ -26,7 +26,8 @@ const (
 const statusClientClosed = 499
 
 // spaceHint is the hint for a host without free space.
-const spaceHint = "scstore status shows the space of the host; remove images, snapshots or volumes that nobody needs, or give its data directory more space"
+const spaceHint = "scstore status shows the space of the host; remove images, snapshots or volumes that nobody needs, " +
+	"or give its data directory more space"
 
 // majorityHint is the hint for every command that needs a majority.
 const majorityHint = "scstore host ls shows the hosts that do not respond: start them"

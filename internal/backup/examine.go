@@ -31,7 +31,8 @@ func (ts *Targets) prepare(ctx context.Context, t *targetRecord, req api.SetBack
 		if err := target.MakeFolder(ctx, t.URL, ts.Guard); errors.Is(err, archive.ErrNoAnswer) || errors.Is(err, scstore.ErrInvalid) {
 			return false, err
 		} else if err != nil {
-			return false, scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrInvalid), "choose a directory that the service can write to, such as one below /mnt or /srv")
+			return false, scstore.Hint(fmt.Errorf("%w: %w", err, scstore.ErrInvalid),
+				"choose a directory that the service can write to, such as one below /mnt or /srv")
 		}
 	}
 	if err := ts.inspect(ctx, t); err != nil {

@@ -76,7 +76,8 @@ func (d *disk) attach(ctx context.Context, sizeBytes int64) (err error) {
 		return err
 	}
 	if strings.TrimSpace(text(d.sys("loop/dio"))) != "1" {
-		return scstore.Hint(fmt.Errorf("%s does not use direct I/O: %w", name, scstore.ErrInvalid), "name a directory on ext4 or xfs with --dir")
+		return scstore.Hint(fmt.Errorf("%s does not use direct I/O: %w", name, scstore.ErrInvalid),
+			"name a directory on ext4 or xfs with --dir")
 	}
 	return nil
 }

@@ -152,7 +152,8 @@ func (c *Cluster) checkOptions() (*authority.Token, error) {
 		return nil, scstore.Hint(fmt.Errorf("this host is in site %q, not in %q: %w", p.Site, c.o.Site, scstore.ErrInvalid),
 			"a host cannot change its site: leave the site unset, or join again with an empty data directory")
 	case c.o.Witness && !p.Witness:
-		return nil, scstore.Hint(fmt.Errorf("this host is not a witness: %w", scstore.ErrInvalid), "an existing host cannot become a witness: leave witness unset, or join again with an empty data directory")
+		return nil, scstore.Hint(fmt.Errorf("this host is not a witness: %w", scstore.ErrInvalid),
+			"an existing host cannot become a witness: leave witness unset, or join again with an empty data directory")
 	case c.o.Host != "" && c.o.Host != p.Host:
 		return nil, fmt.Errorf("this host is %q, not %q: a host keeps its name: %w", p.Host, c.o.Host, scstore.ErrInvalid)
 	case token != nil && token.Cluster != scstore.ClusterID(p.Cluster):

@@ -172,7 +172,8 @@ func (c *Cluster) keepMembership(token authority.Token, host, listen string, inc
 	} else if old.Format > 0 && !slices.EqualFunc(old.Groups, m.Groups, func(a, b clusterfile.Group) bool {
 		return a.Replica == b.Replica || old.Stage == clusterfile.StageMember && a.Replica < b.Replica // it has lost its vote meanwhile
 	}) {
-		return scstore.Hint(fmt.Errorf("the cluster gave this disk other replica ids than it has: %w", scstore.ErrFenced), "join again with an empty data directory")
+		return scstore.Hint(fmt.Errorf("the cluster gave this disk other replica ids than it has: %w", scstore.ErrFenced),
+			"join again with an empty data directory")
 	}
 	for i := range m.Groups {
 		m.Groups[i].NonVoting, m.Groups[i].Alone = true, false

@@ -26,7 +26,8 @@ func (c *Cluster) noticed(n quicnet.Notice) {
 		return
 	}
 	c.fail(scstore.Hint(fmt.Errorf("%s, and this cluster is new and empty: %w", text, scstore.ErrExists),
-		"if this host was a member of that cluster, remove it from the cluster (scstore host remove %s), empty the data directory and run %s; otherwise listen on another port",
+		"if this host was a member of that cluster, remove it from the cluster (scstore host remove %s), "+
+			"empty the data directory and run %s; otherwise listen on another port",
 		shell.Operand(n.To.Host), shell.Host().Join()))
 }
 

@@ -57,7 +57,8 @@ func (c Claim) Check(dir string) error {
 	case !errors.Is(err, scstore.ErrNotFound):
 		return err
 	}
-	return scstore.Hint(fmt.Errorf("this host was set up before, but its data directory %q %s: its data are %w", dir, found, scstore.ErrNotFound),
+	err = fmt.Errorf("this host was set up before, but its data directory %q %s: its data are %w", dir, found, scstore.ErrNotFound)
+	return scstore.Hint(err,
 		"mount its disk, or correct dir in the settings; if the data are lost for good, join the cluster again with scstore setup --join TOKEN, or remove %s and run scstore setup for a new cluster",
 		shell.Quote(string(c)))
 }

@@ -109,7 +109,8 @@ func TestNoMajority_PeopleLogInAndLook(t *testing.T) {
 	}
 	ann, bob, eve := a.withToken(t, first.Text), a.withToken(t, logIn("bob").Text), a.withToken(t, logIn("eve").Text)
 	lookAtAll(t, a, first.Text)
-	if st := sure(ann.Status(ctx))(t); len(slices.DeleteFunc(st.Alerts, func(f api.Finding) bool { return !strings.Contains(f.Message, "quorum") })) != 1 {
+	unrelated := func(f api.Finding) bool { return !strings.Contains(f.Message, "quorum") }
+	if st := sure(ann.Status(ctx))(t); len(slices.DeleteFunc(st.Alerts, unrelated)) != 1 {
 		t.Errorf("the status does not say once that there is no majority: %+v", st.Alerts)
 	}
 	changes(ann, scstore.ErrNoMajority)

@@ -292,7 +292,8 @@ func TestSite_FailsOverAndBack(t *testing.T) {
 	}
 	f.try(writer.Close())
 	for _, dryRun := range []bool{true, false} {
-		f.wantReport(sure(b.FailBack(ctx, api.SiteFailback{To: "a", DryRun: dryRun}, nil))(t), `prod/data to "a", started false, left out false`)
+		f.wantReport(sure(b.FailBack(ctx, api.SiteFailback{To: "a", DryRun: dryRun}, nil))(t),
+			`prod/data to "a", started false, left out false`)
 	}
 	f.wantStates(map[string]string{"prod/app": "running at a", "prod/db": "running at a", "prod/off": "stopped at a"})
 	f.wantBlock(f.ownerOf("prod/data"), "prod/data", 1, 2)

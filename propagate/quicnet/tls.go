@@ -117,7 +117,8 @@ func (n *Net) checkStanding(c credential) error {
 		return nil
 	}
 	err := fmt.Errorf("the key of %s is not in the list of hosts that %s has: %w", c.Host, n.o.Keys.Identity().Host, scstore.ErrInvalid)
-	return refuse(reasonUnlisted, scstore.Hint(err, "if this lasts, join the host that was away again, with its data directory and a new token"))
+	return refuse(reasonUnlisted, scstore.Hint(err, "if this lasts, join the host that was away again, "+
+		"with its data directory and a new token"))
 }
 
 // quicConfig returns the configuration of an end. Only the dialing end keeps a connection

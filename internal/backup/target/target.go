@@ -116,7 +116,8 @@ func Open(c Config, m *Meter) (Store, error) {
 	case strings.HasPrefix(c.URL, s3Scheme):
 		return openBucket(c, m)
 	case !c.IsFolder():
-		return nil, scstore.Hint(fmt.Errorf("its location is neither a bucket nor a directory: %w", scstore.ErrInvalid), "write a location such as s3://BUCKET/PREFIX or /mnt/backup")
+		return nil, scstore.Hint(fmt.Errorf("its location is neither a bucket nor a directory: %w", scstore.ErrInvalid),
+			"write a location such as s3://BUCKET/PREFIX or /mnt/backup")
 	case c != Config{URL: c.URL, Landmark: c.Landmark, Guard: c.Guard}:
 		return nil, fmt.Errorf("a directory has no endpoint, region, credentials or certificate: %w", scstore.ErrInvalid)
 	}

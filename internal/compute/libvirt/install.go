@@ -93,7 +93,8 @@ type plannedFile struct {
 // Plan returns the files that have to change. Errors: ErrNotFound if libvirt is not installed; ErrInvalid.
 func (in Installation) Plan() (changes []Change, err error) {
 	if _, err := os.Stat(in.Root + configFolder); err != nil && len(in.Sockets) > 0 {
-		return nil, scstore.Hint(fmt.Errorf("libvirt's directory %s: %w", configFolder, scstore.ErrNotFound), "install libvirt first: apt install libvirt-daemon-system libvirt-clients")
+		return nil, scstore.Hint(fmt.Errorf("libvirt's directory %s: %w", configFolder, scstore.ErrNotFound),
+			"install libvirt first: apt install libvirt-daemon-system libvirt-clients")
 	}
 	for _, path := range []string{cmp.Or(in.Sockets...), in.Program} {
 		if strings.ContainsAny(path, misread) {

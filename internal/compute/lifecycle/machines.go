@@ -231,8 +231,9 @@ func (m *Manager) Findings(ctx context.Context) (list []api.Finding) {
 	}
 	if accel.TPMRemedy != "" {
 		list = append(list, api.Finding{
-			Severity: api.SeverityInfo, Subject: subject, Message: "VMs with a TPM may fail to start: the AppArmor profile of swtpm has no rules for their directory",
-			Hint: "run this: " + accel.TPMRemedy,
+			Severity: api.SeverityInfo, Subject: subject,
+			Message: "VMs with a TPM may fail to start: the AppArmor profile of swtpm has no rules for their directory",
+			Hint:    "run this: " + accel.TPMRemedy,
 		})
 	}
 	if len(accel.Unconfined) > 0 {

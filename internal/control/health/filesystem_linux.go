@@ -51,7 +51,8 @@ func CheckFileSystem(dir string) []api.Finding {
 	}
 	return []api.Finding{{
 		Severity: api.SeverityWarning, Subject: dir,
-		Message: "the data directory is on " + name + ", a copy-on-write file system on which scstore cannot reserve space: if it fills up, the host may refuse all writes until it is restarted",
-		Hint:    "put the data directory on ext4 or XFS, or never let this file system fill up",
+		Message: "the data directory is on " + name + ", a copy-on-write file system on which scstore cannot reserve space: " +
+			"if it fills up, the host may refuse all writes until it is restarted",
+		Hint: "put the data directory on ext4 or XFS, or never let this file system fill up",
 	}}
 }

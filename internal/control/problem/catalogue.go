@@ -31,7 +31,8 @@ func declare(k Kind) *Kind {
 var (
 	HistoryDiverged = declare(Kind{
 		Code: "history-diverged", Severity: api.SeverityError, Delay: confirmed,
-		Text:   "host {host} of site {site} has a different history than this host: a host was restored from an older copy of its data directory",
+		Text: "host {host} of site {site} has a different history than this host: " +
+			"a host was restored from an older copy of its data directory",
 		Event:  "host {host} of site {site} has a different history than host {here}",
 		Remedy: "the host that disagrees with most others stops with exit code 11; follow the instructions in its log",
 	})
@@ -83,9 +84,10 @@ var (
 	})
 	HostReplaced = declare(Kind{
 		Code: "host-replaced", Severity: api.SeverityWarning, Delay: confirmed,
-		Text:   "host {host} of site {site} is not reachable: {error}",
-		Event:  "host {here} cannot reach host {host} of site {site}",
-		Remedy: "if its data directory was lost, remove the host (scstore host remove {host}), empty its new data directory and join again with {join}",
+		Text:  "host {host} of site {site} is not reachable: {error}",
+		Event: "host {here} cannot reach host {host} of site {site}",
+		Remedy: "if its data directory was lost, remove the host (scstore host remove {host}), " +
+			"empty its new data directory and join again with {join}",
 	})
 	HostJoining = declare(Kind{
 		Code: "host-joining", Severity: api.SeverityWarning, Delay: lasting,

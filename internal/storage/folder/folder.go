@@ -152,8 +152,9 @@ func checkFolder(path string, create bool) error {
 				return Refused(fmt.Errorf("read data directory %q: %w", path, err))
 			}
 			if len(inside) > 0 {
-				return scstore.Hint(fmt.Errorf("data directory %q has %s, but neither %s nor %s: %w", path, e.Name(), markName, segmentsName, scstore.ErrCorrupt),
-					"restore %s from a backup; nothing was changed", segmentsName)
+				err := fmt.Errorf("data directory %q has %s, but neither %s nor %s: %w",
+					path, e.Name(), markName, segmentsName, scstore.ErrCorrupt)
+				return scstore.Hint(err, "restore %s from a backup; nothing was changed", segmentsName)
 			}
 		case lockName, markName + disk.NewSuffix, "lost+found": // an interrupted first start; a mount point
 		default:
@@ -161,11 +162,13 @@ func checkFolder(path string, create bool) error {
 		}
 	}
 	if foreign != "" {
-		return scstore.Hint(fmt.Errorf("directory %q is neither empty nor a data directory of scstore: it contains %q: %w", path, foreign, scstore.ErrInvalid),
-			"choose an empty directory, or the data directory of an existing host")
+		err := fmt.Errorf("directory %q is neither empty nor a data directory of scstore: it contains %q: %w",
+			path, foreign, scstore.ErrInvalid)
+		return scstore.Hint(err, "choose an empty directory, or the data directory of an existing host")
 	}
 	if !create {
-		return scstore.Hint(fmt.Errorf("data directory %q is empty: %w", path, scstore.ErrNotFound), "set --dir to the data directory of a host")
+		return scstore.Hint(fmt.Errorf("data directory %q is empty: %w", path, scstore.ErrNotFound),
+			"set --dir to the data directory of a host")
 	}
 	return nil
 }
@@ -178,7 +181,8 @@ func (f *Folder) takeLock() error {
 	}
 	if !ok {
 		pid, _ := os.ReadFile(f.lock.Path()) // only for the message
-		return scstore.Hint(fmt.Errorf("data directory %q is in use by pid %s: %w", f.path, strings.TrimSpace(string(pid)), scstore.ErrBusy),
+		err := fmt.Errorf("data directory %q is in use by pid %s: %w", f.path, strings.TrimSpace(string(pid)), scstore.ErrBusy)
+		return scstore.Hint(err,
 			"stop that process first; to send commands to it, use --host %s", shell.Quote("unix:"+filepath.Join(f.path, "api.sock")))
 	}
 	if err := os.WriteFile(f.lock.Path(), []byte(strconv.Itoa(os.Getpid())+"\n"), 0o600); err != nil {
@@ -208,8 +212,9 @@ func readMark(dir string) (mark, error) {
 	case err != nil:
 		return m, fmt.Errorf("read %q: scstore did not write it: %w", path, err)
 	case m.Format != folderFormat:
-		return m, scstore.Hint(fmt.Errorf("data directory %q has format %d, created by scstore %s; this version reads %d: %w",
-			dir, m.Format, m.MadeBy, folderFormat, scstore.ErrVersion), "use that version of scstore")
+		err := fmt.Errorf("data directory %q has format %d, created by scstore %s; this version reads %d: %w",
+			dir, m.Format, m.MadeBy, folderFormat, scstore.ErrVersion)
+		return m, scstore.Hint(err, "use that version of scstore")
 	}
 	id, err := hex.DecodeString(m.ID)
 	if err != nil || len(id) != len(scstore.StoreID{}) {
@@ -258,8 +263,9 @@ func (f *Folder) recallMark(version string, damaged bool) (mark, error) {
 	case errors.Is(err, scstore.ErrNotFound) && !damaged:
 		rand.Read(id[:])
 	case errors.Is(err, scstore.ErrNotFound), errors.Is(err, scstore.ErrCorrupt):
-		return m, scstore.Hint(fmt.Errorf("%s of data directory %q is damaged or missing, and so are its segments: %w", markName, f.path, scstore.ErrCorrupt),
-			"restore %s and %s from a backup; nothing was changed", markName, segmentsName)
+		err := fmt.Errorf("%s of data directory %q is damaged or missing, and so are its segments: %w",
+			markName, f.path, scstore.ErrCorrupt)
+		return m, scstore.Hint(err, "restore %s and %s from a backup; nothing was changed", markName, segmentsName)
 	case err != nil:
 		return m, err
 	default:
@@ -294,7 +300,8 @@ func (f *Folder) writeMark(m mark) error {
 }
 
 // hintOlder is the hint for segments that are older than store.json.
-const hintOlder = "restore the segments and index directories to their state when this host last stopped; if only older versions are left, move " + markName + " away: the host then starts with the older data, and later writes are lost"
+const hintOlder = "restore the segments and index directories to their state when this host last stopped; " +
+	"if only older versions are left, move " + markName + " away: the host then starts with the older data, and later writes are lost"
 
 // Opened records that the store has segments and is in a cluster, and how often they were
 // opened. From then on, missing segments are never mistaken for a new store, and older ones

@@ -37,7 +37,8 @@ func LockForReading(path string) (id scstore.StoreID, lock io.Closer, err error)
 	case err != nil:
 		return id, nil, Refused(fmt.Errorf("lock data directory %q: %w", path, err))
 	case !free:
-		return id, nil, scstore.Hint(fmt.Errorf("data directory %q is in use: %w", path, scstore.ErrBusy), "stop its host first, or read the data directory of another host")
+		return id, nil, scstore.Hint(fmt.Errorf("data directory %q is in use: %w", path, scstore.ErrBusy),
+			"stop its host first, or read the data directory of another host")
 	}
 	return id, shared, nil
 }

@@ -139,9 +139,11 @@ func (m *Point) mountAt(ctx context.Context, at api.Mount, needs []Need) error {
 	case m.fuse != nil && m.at == at:
 		return nil
 	case m.fuse != nil && m.at.Dir == dir:
-		return scstore.Hint(fmt.Errorf("the store is already mounted on this directory with the options %q: %w", m.at.Options, scstore.ErrBusy), "to change the options, run scstore umount %s, then mount again", shell.Quote(dir))
+		err := fmt.Errorf("the store is already mounted on this directory with the options %q: %w", m.at.Options, scstore.ErrBusy)
+		return scstore.Hint(err, "to change the options, run scstore umount %s, then mount again", shell.Quote(dir))
 	case m.fuse != nil:
-		return scstore.Hint(fmt.Errorf("the store is already mounted at %s: %w", m.at.Dir, scstore.ErrBusy), "to mount it at another directory too: mount --bind %s DIR", shell.Quote(m.at.Dir))
+		return scstore.Hint(fmt.Errorf("the store is already mounted at %s: %w", m.at.Dir, scstore.ErrBusy),
+			"to mount it at another directory too: mount --bind %s DIR", shell.Quote(m.at.Dir))
 	}
 	if err := checkNeeds(dir, needs); err != nil {
 		return err

@@ -157,6 +157,6 @@ func (fl *Flattener) check(p place) error {
 	if len(names) == 0 {
 		return scstore.Hint(fmt.Errorf("a removed branch still needs the base: %w", scstore.ErrBusy), "start every host that has the branch (scstore host ls), and try again")
 	}
-	return scstore.Hint(fmt.Errorf("%s the base: %w", plural.Phrase(len(names), "of its branches needs", "of its branches need"), scstore.ErrBusy),
-		"export the branches that you need, then remove them: %s", shell.Some(names))
+	err := fmt.Errorf("%s the base: %w", plural.Phrase(len(names), "of its branches needs", "of its branches need"), scstore.ErrBusy)
+	return scstore.Hint(err, "export the branches that you need, then remove them: %s", shell.Some(names))
 }

@@ -23,7 +23,8 @@ func TestMatchNames_FreesNamesWithoutAVolumeAndNamesVolumesWithoutOne(t *testing
 		}
 	}
 	folder, whole, nameless, removed := volumes.NewID(), volumes.NewID(), volumes.NewID(), volumes.NewID()
-	apply(meta.GroupNamespace, meta.Make{Folder: scstore.RootFolder, Name: "prod", Inode: scstore.Inode{ID: folder, Type: scstore.FileFolder}})
+	prod := scstore.Inode{ID: folder, Type: scstore.FileFolder}
+	apply(meta.GroupNamespace, meta.Make{Folder: scstore.RootFolder, Name: "prod", Inode: prod})
 	name := func(in scstore.VolumeID, name string, id scstore.VolumeID, g meta.GroupID) {
 		apply(meta.GroupNamespace, meta.Make{Folder: in, Name: name, Inode: scstore.Inode{ID: id, Type: scstore.FileRegular, Group: g}})
 	}

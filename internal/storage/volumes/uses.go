@@ -282,7 +282,8 @@ func (us *uses) device(ctx context.Context, p place, user api.VolumeUser) (repli
 		return nil, scstore.Hint(err, "use the branch on a host that has it: scstore volume ls --trash")
 	}
 	if errors.Is(err, scstore.ErrAbsent) && p.branch != nil {
-		return nil, scstore.Hint(err, "use the branch on the host that has saved it, which scstore volume info %s names", shell.Operand(p.Name))
+		return nil, scstore.Hint(err, "use the branch on the host that has saved it, which scstore volume info %s names",
+			shell.Operand(p.Name))
 	}
 	if errors.Is(err, scstore.ErrAbsent) {
 		return nil, scstore.Hint(err, "use it at a host that has it (scstore volume info %s), or place it at this site: scstore placement set --replicas SITE,... %s", shell.Operand(p.Name), shell.Operand(p.Name))

@@ -306,7 +306,8 @@ func (f folder) damaged(name string, err error) error {
 	case authorityKeyFile:
 		return scstore.Hint(err, "restore this file from a backup, or from another host of the cluster that has it; nothing was changed")
 	}
-	return scstore.Hint(err, "restore this file from a backup, or move the directory %s away, create a token on another host (scstore host token) and run %s on this one",
+	return scstore.Hint(err, "restore this file from a backup, or move the directory %s away, "+
+		"create a token on another host (scstore host token) and run %s on this one",
 		f.dir, shell.Host().Join())
 }
 

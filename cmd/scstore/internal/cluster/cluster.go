@@ -66,11 +66,11 @@ accepted in the meantime are kept as branches of their volumes.`,
 
 // printNextSteps says what has to follow a recovery, in the order of the guide.
 func printNextSteps(e *cli.Env, dir string) {
-	e.Message("recovered; start this host (%s), create a token for each other survivor (scstore host token --site SITE), and join it with %s",
-		shell.Host().Start(dir), shell.Host().Join())
+	e.Message("recovered; start this host (%s), create a token for each other survivor (scstore host token --site SITE), "+
+		"and join it with %s", shell.Host().Start(dir), shell.Host().Join())
 	e.Message("then continue the volumes and VMs of the lost hosts with scstore site failover SITE")
-	e.Message("join those hosts in the same way if they return; otherwise remove them, and any that were removed while this one was away, " +
-		"and run scstore cluster replace-authority")
+	e.Message("join those hosts in the same way if they return; otherwise remove them, " +
+		"and any that were removed while this one was away, and run scstore cluster replace-authority")
 }
 
 func printRecovery(w io.Writer, r api.Recovery) {

@@ -45,7 +45,8 @@ means that some damage could not be repaired.`,
 			}
 			err = e.Print(report, func(w io.Writer) {
 				fmt.Fprintf(w, "%s: repaired %s, compared %s with other hosts\n",
-					report.EndedAt.Local().Format(time.RFC3339), plural.Count(report.RepairedBlocks, "block"), show.Size(report.ComparedBytes))
+					report.EndedAt.Local().Format(time.RFC3339), plural.Count(report.RepairedBlocks, "block"),
+					show.Size(report.ComparedBytes))
 				printReport(w, report)
 			})
 			if err == nil && report.Worst() == api.SeverityError {

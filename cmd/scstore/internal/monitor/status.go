@@ -216,7 +216,8 @@ func printStatus(w io.Writer, s api.Status) {
 	line("disk", "%s free of %s, including %s that are reclaimable",
 		show.Size(s.Store.DiskFreeBytes+s.Store.ReusableBytes), show.Size(s.Store.DiskTotalBytes), show.Size(s.Store.ReusableBytes))
 	line("log", "%s in %s, %s live, %s free for reuse",
-		show.Size(s.Store.LogBytes), plural.Count(s.Store.Segments, "segment"), show.Size(s.Store.LiveBytes), show.Size(s.Store.ReusableBytes))
+		show.Size(s.Store.LogBytes), plural.Count(s.Store.Segments, "segment"), show.Size(s.Store.LiveBytes),
+		show.Size(s.Store.ReusableBytes))
 	for _, l := range s.Lacking {
 		line("no space", "the copy of %s takes %s: free %s for it", l.Volume, show.Size(l.NeedsBytes), show.Size(l.LacksBytes))
 	}

@@ -65,7 +65,8 @@ Each host scans its block index, which can take several seconds on a large store
 			}
 			err = e.Print(s, func(w io.Writer) { printSpace(w, shown) })
 			if n := len(s.Volumes) - len(shown.Volumes); n > 0 && !e.JSON {
-				e.Message("%s left out; --all shows everything", plural.Phrase(n, "line of a smaller volume is", "lines of smaller volumes are"))
+				e.Message("%s left out; --all shows everything",
+					plural.Phrase(n, "line of a smaller volume is", "lines of smaller volumes are"))
 			}
 			warnUnknown(e, s)
 			return err

@@ -179,7 +179,7 @@ var codes = [...]struct {
 	CodeSnapshotTaken:   {"snapshot name in use", scstore.ErrExists, ""},
 	CodeNoToken:         {"the token has expired, or is not one of this cluster", scstore.ErrInvalid, "create a new token with scstore host token"},
 	CodeTokenUsed:       {"the token was used by another host", scstore.ErrInvalid, "create a new token with scstore host token"},
-	CodeStaleBoot:       {"a later start of this disk is registered", scstore.ErrFenced, "this machine was copied, or restored from an older copy: join again with an empty data directory"},
+	CodeStaleBoot:       {"a later start of this disk is registered", scstore.ErrFenced, copiedHint},
 	CodeNoSite:          {"no such site", scstore.ErrNotFound, ""},
 	CodeSiteInUse:       {"the site has hosts", scstore.ErrBusy, "remove the site's hosts first with scstore host remove"},
 	CodeNoHost:          {"no such host", scstore.ErrNotFound, ""},
@@ -293,3 +293,5 @@ func (o Outcome) String() string {
 	}
 	return fmt.Sprintf("outcome %d", uint8(o))
 }
+
+const copiedHint = "this machine was copied, or restored from an older copy: join again with an empty data directory"

@@ -100,7 +100,8 @@ func (k *Store) Recall(ctx context.Context) (map[scstore.VolumeID]Recalled, erro
 	for _, c := range list {
 		for _, err := range []error{c.noteErr, c.fileErr} {
 			if errors.Is(err, scstore.ErrVersion) {
-				return nil, scstore.Hint(fmt.Errorf("facts of volume %s: %w", c.id, err), "use the version of scstore that wrote this directory")
+				return nil, scstore.Hint(fmt.Errorf("facts of volume %s: %w", c.id, err),
+					"use the version of scstore that wrote this directory")
 			}
 		}
 		got := c.settle()
