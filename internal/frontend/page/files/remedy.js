@@ -11,7 +11,6 @@ const places = [
   [/^(history|placement) (set|unset)$|^backup (set|unset)$/, 'Policies', 'policies'],
   [/^backup (ls|now|verify|rm|target set)$/, 'Backups', 'backups'],
   [/^trash (ls|rm)$/, 'Trash', 'trash'],
-  [/^site failover$/, 'Overview', ''],
   [/^df$/, 'Space', 'space'],
 ];
 
