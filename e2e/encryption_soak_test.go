@@ -9,7 +9,6 @@ import (
 	"slices"
 	"strings"
 	"testing"
-	"time"
 
 	"scstore/e2e"
 )
@@ -69,6 +68,7 @@ func TestPackage_AnEncryptedHostReturnsAfterARebootAndOnAnotherMachine(t *testin
 		run(t, s, "vm", "attach", name, "data")
 		run(t, s, "vm", "start", name)
 		guest := attachConsole(t, dir, name)
+		guest.limit = 5 * bootLimit // Emulated firmware with a TPM alone can take more than a minute.
 		guest.expect("@ready")
 		guest.do(`dpkg --install /scstore.deb; echo 'LABEL=data /var/lib/scstore ext4 nofail' >>/etc/fstab; systemctl daemon-reload`)
 		return guest
@@ -112,7 +112,7 @@ func (c *vmConsole) output(command string) string {
 	c.t.Helper()
 	c.say("output " + command)
 	var heard []string
-	for timeout := time.After(bootLimit); ; {
+	for timeout := c.timeout(); ; {
 		select {
 		case line, open := <-c.lines:
 			if line.text == "@output 0" {

@@ -67,7 +67,7 @@ func (c *vmConsole) do(format string, args ...any) {
 	id := fmt.Sprint(time.Now().UnixNano())
 	c.say(id + " " + fmt.Sprintf(format, args...))
 	var heard []string
-	for timeout := time.After(bootLimit); ; {
+	for timeout := c.timeout(); ; {
 		select {
 		case line, open := <-c.lines:
 			if heard = append(heard, line.text); strings.HasSuffix(line.text, "@"+id+" 0") {

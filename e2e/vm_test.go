@@ -2,6 +2,7 @@ package e2e_test
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -105,7 +106,11 @@ type vmConsole struct {
 	t     testing.TB
 	conn  io.ReadWriteCloser
 	lines chan spoken
+	limit time.Duration // This replaces bootLimit, unless it is zero.
 }
+
+// timeout fires when the guest counts as hanging.
+func (c *vmConsole) timeout() <-chan time.Time { return time.After(cmp.Or(c.limit, bootLimit)) }
 
 // spoken is a line of a guest.
 type spoken struct {
@@ -143,7 +148,7 @@ func listenTo(t testing.TB, conn io.ReadWriteCloser) *vmConsole {
 func (c *vmConsole) expect(want string) {
 	c.t.Helper()
 	var heard []string
-	for timeout := time.After(bootLimit); ; {
+	for timeout := c.timeout(); ; {
 		select {
 		case line, open := <-c.lines:
 			if heard = append(heard, line.text); line.text == want {
@@ -501,7 +506,7 @@ type heartbeat struct {
 // beats listens to a guest's heartbeat until the console ends, or until enough returns true.
 func (c *vmConsole) beats(enough func(n int) bool) (b heartbeat) {
 	c.t.Helper()
-	for timeout := time.After(bootLimit); ; {
+	for timeout := c.timeout(); ; {
 		select {
 		case line, open := <-c.lines:
 			if !open {

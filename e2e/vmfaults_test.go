@@ -147,7 +147,7 @@ func (f *vmFaults) suffer(fault vmFault, reached func(from, to string), let func
 // starts waits until the guest has booted.
 func (c *vmConsole) starts() {
 	c.t.Helper()
-	for timeout := time.After(bootLimit); ; {
+	for timeout := c.timeout(); ; {
 		select {
 		case line := <-c.lines:
 			if strings.HasPrefix(line.text, "@start ") {
@@ -164,7 +164,7 @@ func (c *vmConsole) answers() {
 	c.t.Helper()
 	again := time.NewTicker(time.Second)
 	defer again.Stop()
-	for timeout := time.After(bootLimit); ; {
+	for timeout := c.timeout(); ; {
 		select {
 		case line, open := <-c.lines:
 			if line.text == "@heard hello" {
