@@ -306,14 +306,14 @@ func TestPage_RemediesLeadToViews(t *testing.T) {
 	const show = `import('/page/remedy.js').then((m) => m.remedy(%q)
 		.map((part) => part.hash ? '[' + part.hash + ']' : part.textContent ?? part).join(''))`
 	for hint, want := range map[string]string{
-		"see scstore volume info 'a b/c'":                                  "see [#/volumes/a%20b%2Fc]",
-		"start it; if it is lost, remove it: scstore host remove fra1":     "start it; if it is lost, remove it from [#/hosts/fra1]",
-		"fail over what it still owns: scstore site failover fra; or wait": "fail over what it still owns: scstore site failover fra; or wait",
-		"check the usage with scstore df, and free space":                  "check the usage from [#/space], and free space",
-		"fix the cause, then run scstore vm drill VM --from TARGET again":  "fix the cause, then run it from [#/machines] again",
-		"start the hosts that scstore host ls shows as not reachable":      "start the hosts that [#/hosts] shows as not reachable",
-		"end the drain with scstore host drain c --cancel":                 "end the drain from [#/hosts/c]",
-		"run scstore gc, which returns space":                              "run scstore gc, which returns space",
+		"see scstore volume info 'a b/c'":                                 "see [#/volumes/a%20b%2Fc]",
+		"start it; if it is lost, remove it: scstore host remove fra1":    "start it; if it is lost, remove it from [#/hosts/fra1]",
+		"or fail it over: scstore site failover fra; or wait":             "or fail it over: scstore site failover fra; or wait",
+		"check the usage with scstore df, and free space":                 "check the usage from [#/space], and free space",
+		"fix the cause, then run scstore vm drill VM --from TARGET again": "fix the cause, then run it from [#/machines] again",
+		"start the hosts that scstore host ls shows as not reachable":     "start the hosts that [#/hosts] shows as not reachable",
+		"end the drain with scstore host drain c --cancel":                "end the drain from [#/hosts/c]",
+		"run scstore gc, which returns space":                             "run scstore gc, which returns space",
 	} {
 		if got := evaluate[string](b, fmt.Sprintf(show, hint)); got != want {
 			t.Errorf("%q is shown as %q, want %q", hint, got, want)
