@@ -41,21 +41,7 @@ func printWhere(line func(key, format string, args ...any), w api.Where) {
 		line("kept here", "%s", describeKept(k))
 	}
 	if w.OnlyBytes > 0 {
-		since := ""
-		if w.OnlyForLonger {
-			since = ", the oldest for more than " + show.Milliseconds(w.OnlyForMs)
-		} else if w.OnlyForMs > 0 {
-			since = ", the oldest for " + show.Milliseconds(w.OnlyForMs)
-		}
-		size := show.Size(w.OnlyBytes)
-		if w.OnlyAtMost {
-			size = "up to " + size
-		}
-		holder := owner
-		if w.OnlyAtSite {
-			holder = "site " + w.Site
-		}
-		line("only copy", "%s only at %s%s", size, holder, since)
+		line("only copy", "%s", unreplicatedText(w, owner))
 	}
 	printProtection(line, w.Protection)
 	show.IfLost(line, w.IfLost)
@@ -128,4 +114,23 @@ func printProtection(line func(key, format string, args ...any), p *api.Protecti
 	if t := p.Takeover; t != nil {
 		line("takeover", "%s from %s to %s at %s; %s", t.TakenAt.Local().Format(time.RFC3339), t.From, t.To, t.Position, t.Loss())
 	}
+}
+
+// unreplicatedText says how much the copies lack, where it is, and how old it is.
+func unreplicatedText(w api.Where, owner string) string {
+	since := ""
+	if w.OnlyForLonger {
+		since = ", the oldest for more than " + show.Milliseconds(w.OnlyForMs)
+	} else if w.OnlyForMs > 0 {
+		since = ", the oldest for " + show.Milliseconds(w.OnlyForMs)
+	}
+	size := show.Size(w.OnlyBytes)
+	if w.OnlyAtMost {
+		size = "up to " + size
+	}
+	holder := owner
+	if w.OnlyAtSite {
+		holder = "site " + w.Site
+	}
+	return size + " only at " + holder + since
 }
