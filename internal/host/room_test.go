@@ -359,16 +359,21 @@ func TestSite_AFailbackNamesTheBranchesThatStillWait(t *testing.T) {
 	awaitBranches(0)
 }
 
-//test:slow
-func TestSite_TheLastSourceOfANewOwnerMustStayOn(t *testing.T) {
-	t.Parallel()
-	small := smallDisk(t)
+// newFleetWithASmallDisk opens hosts a1 and a2 beside three voters, and returns the small file system of a2.
+func newFleetWithASmallDisk(t *testing.T) (f *fleet, small string) {
+	small = smallDisk(t)
 	tune := func(o *Options) {
 		if o.Name == "a2" {
 			o.Dir = small
 		}
 	}
-	f := (&fleet{t: t, tune: tune}).open([]string{"b1", "c1", "d1"}).grow("a1", "a2")
+	return (&fleet{t: t, tune: tune}).open([]string{"b1", "c1", "d1"}).grow("a1", "a2"), small
+}
+
+//test:slow
+func TestSite_TheLastSourceOfANewOwnerMustStayOn(t *testing.T) {
+	t.Parallel()
+	f, small := newFleetWithASmallDisk(t)
 	sure(f.hosts["a1"].CreateVolume(t.Context(), api.CreateVolume{Name: "db", SizeBytes: 256 << 20}))(t)
 	sure(f.hosts["a1"].SetPlacement(t.Context(), "db", api.Placement{Sites: []string{"b"}}))(t)
 	c := f.hosts["a1"].dial(t, "db")
@@ -390,13 +395,7 @@ func TestSite_TheLastSourceOfANewOwnerMustStayOn(t *testing.T) {
 //test:slow
 func TestSite_AFailoverPassesOverAHostWithAFullDisk(t *testing.T) {
 	t.Parallel()
-	small := smallDisk(t)
-	tune := func(o *Options) {
-		if o.Name == "a2" {
-			o.Dir = small
-		}
-	}
-	f := (&fleet{t: t, tune: tune}).open([]string{"b1", "c1", "d1"}).grow("a1", "a2")
+	f, small := newFleetWithASmallDisk(t)
 	f.volume("a1", "db", api.Placement{LocalCopies: 2})
 	f.awaitMembers("db", 1)
 	f.grow("a3")
