@@ -400,6 +400,9 @@ func (m *month) removals(ctx context.Context, folder string) (commands [][]strin
 	}
 	volumes, volumesErr := c.List(ctx, api.KindVolume)
 	for _, v := range volumes {
+		if !strings.HasPrefix(v.Name, folder) {
+			continue // the details of a volume cost a request to each of its hosts
+		}
 		info, _ := c.Get(ctx, api.KindVolume, v.Name) // its VM may have taken it along
 		for _, snapshot := range info.Snapshots {
 			add(v.Name+"@"+snapshot.Name, "volume", "rm")
