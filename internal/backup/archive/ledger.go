@@ -129,11 +129,12 @@ func (l *ledger) complete() bool {
 // readLedger reads the ledger of a series. Errors: those of the store and of Check.
 func (a *Archive) readLedger(ctx context.Context, series SeriesID) (ledger, error) {
 	struck := a.o.Strikes.Of(checkpointName(series)) // they end only after a checkpoint has replaced them
-	l, err := a.readStoredLedger(ctx, series)
-	return l.withStrikes(struck), err
+	l, err := a.readStoredLedger(ctx, series, setOf(struck))
+	return l.withStruckAsDeleting(), err
 }
 
-func (a *Archive) readStoredLedger(ctx context.Context, series SeriesID) (l ledger, err error) {
+func (a *Archive) readStoredLedger(ctx context.Context, series SeriesID, struck map[string]bool) (l ledger, err error) {
+	l.struck = struck
 	l.checkpoint, l.checkpointed, err = readRegister[checkpoint](ctx, a, checkpointName(series))
 	if isDamage(err) {
 		l.damage = err
@@ -151,7 +152,7 @@ func (a *Archive) readStoredLedger(ctx context.Context, series SeriesID) (l ledg
 		case !found && l.endPage >= l.EndPage:
 			return l.within(series), nil
 		case !found:
-			l.damage = &DamageError{Object: name, Missing: true}
+			l.noteMissingPage(series, l.endPage)
 		}
 		l.journal = append(l.journal, page.Backups...)
 		l.lastPage = page
@@ -163,6 +164,21 @@ func (a *Archive) readStoredLedger(ctx context.Context, series SeriesID) (l ledg
 	}
 	l.damage = fmt.Errorf("the journal has more than %d pages: %w", maxJournalPages, &DamageError{Object: pageName(series, l.endPage)})
 	return l.within(series), nil
+}
+
+// noteMissingPage counts a page as lost, unless a pruner has struck it out before deleting it.
+func (l *ledger) noteMissingPage(series SeriesID, page uint32) {
+	if !l.struck[pageStrikeName(page)] {
+		l.damage = &DamageError{Object: pageName(series, page), Missing: true}
+	}
+}
+
+// pages returns the numbers of the pages that the checkpoint has not replaced.
+func (l *ledger) pages() (numbers []uint32) {
+	for page := l.FirstPage; page < l.endPage; page++ {
+		numbers = append(numbers, page)
+	}
+	return numbers
 }
 
 // auditLedger is readLedger, but also finds pages that lie beyond a gap, as after the loss of the checkpoint.
@@ -182,11 +198,11 @@ func (a *Archive) auditLedger(ctx context.Context, series SeriesID) (ledger, err
 			err = failure
 		}
 		if found {
-			l.damage = &DamageError{Object: pageName(series, l.endPage), Missing: true}
+			l.noteMissingPage(series, l.endPage)
 			l.journal, l.lastPage, l.endPage = append(l.journal, page.Backups...), page, number+1
 		}
 	}
-	return l.within(series), err
+	return l.within(series).withStruckAsDeleting(), err
 }
 
 // CheckLedger returns an error that wraps ErrLedgerLost if a series has lost a part of its ledger.

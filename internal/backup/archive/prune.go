@@ -257,9 +257,16 @@ func (p *pruner) announce(ctx context.Context, first *plan) error {
 	return err
 }
 
-// writeCheckpoint records which backups stay, and which are about to be deleted.
+// writeCheckpoint records which backups stay, and which are about to be deleted. Without either, tidy may delete the pages. They
+// are then struck out too, or a crash in tidy would leave the former checkpoint at a full target without the pages that it needs.
 func (p *pruner) writeCheckpoint(ctx context.Context, kept, deleting []Backup) error {
-	return writeOrStrike(ctx, p.archive, checkpointName(p.series), p.nextCheckpoint(kept, deleting), namesOf(deleting, Backup.strikeName))
+	lost := namesOf(deleting, Backup.strikeName)
+	if len(kept)+len(deleting) == 0 {
+		for _, page := range p.ledger.pages() {
+			lost = append(lost, pageStrikeName(page))
+		}
+	}
+	return writeOrStrike(ctx, p.archive, checkpointName(p.series), p.nextCheckpoint(kept, deleting), lost)
 }
 
 // nextCheckpoint returns a checkpoint that replaces all pages of the journal but the last.
@@ -465,7 +472,11 @@ func (p *pruner) obsoleteRegisters(ctx context.Context, empty bool) ([]target.Ob
 // checkpoint, a page would claim backups that were deleted.
 func (p *pruner) removeLastRegisters(ctx context.Context) error {
 	a, checkpoint := p.archive, checkpointName(p.series)
-	if err := a.confirmGone(ctx, []string{pageName(p.series, 0), pageName(p.series, p.ledger.FirstPage)}); err != nil {
+	var pages []string
+	for _, page := range slices.Compact(append([]uint32{0, p.ledger.FirstPage}, p.ledger.pages()...)) {
+		pages = append(pages, pageName(p.series, page))
+	}
+	if err := a.confirmGone(ctx, pages); err != nil {
 		return err
 	}
 	if err := a.removeAll(ctx, p.series.in(ledgerFolder), checkpoint, abandonedName(p.series), draftName(p.series)); err != nil {

@@ -51,18 +51,22 @@ func writeOrStrike[T any](ctx context.Context, a *Archive, name string, value T,
 // strikeName is the entry that strikes a backup out of a ledger.
 func (b Backup) strikeName() string { return encodeName(b.Sum)[:16] }
 
-// withStrikes returns the ledger as it would be if its checkpoint had been written.
-func (l ledger) withStrikes(struck []string) ledger {
-	if len(struck) == 0 {
+// pageStrikeName is the entry that says that a page of the journal may be missing.
+func pageStrikeName(page uint32) string { return pagePrefix + encodeName(page) }
+
+// withStruckAsDeleting returns the ledger as it would be if its checkpoint had been written.
+func (l ledger) withStruckAsDeleting() ledger {
+	if len(l.struck) == 0 {
 		return l
 	}
-	isStruck := setOf(struck)
-	for _, b := range l.backups() {
-		if isStruck[b.strikeName()] {
+	stored := l
+	stored.struck = nil
+	for _, b := range stored.backups() {
+		if l.isStruck(b) {
 			l.Deleting = append(l.Deleting, b)
 		}
 	}
-	l.struck = isStruck
+	l.Deleting = sortedBackups(l.Deleting)
 	return l
 }
 
