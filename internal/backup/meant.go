@@ -17,7 +17,8 @@ import (
 //
 //  1. If something in this cluster has the name now, its own backups are meant, or else those that it was restored from.
 //     That does not hold if the line from which it has parted has gone on, since either could be the real one.
-//  2. Within one cluster, a candidate gives way to its successor, and to what has had the name after it.
+//  2. Within one cluster, a candidate gives way to its successor, and to what has had the name after it. But it stays
+//     a candidate while another timeline of the same backups does, because either of the two could be the real one.
 //  3. If several remain, the request is refused, and the user chooses.
 //
 // This file is pure.
@@ -79,11 +80,16 @@ func meant(list []candidate, l *living, of api.Subject) []candidate {
 		list = l.narrow(list)
 	}
 	fits := those(list, func(c candidate) bool { return !c.tooNew })
+	remaining := those(fits, func(c candidate) bool {
+		return !slices.ContainsFunc(fits, func(other candidate) bool { return other.displaces(c, of) })
+	})
 	return those(list, func(c candidate) bool {
 		if c.tooNew {
 			return slices.ContainsFunc(fits, func(fit candidate) bool { return fit.Cluster != c.Cluster || fit.sharesShelf(c) })
 		}
-		return !slices.ContainsFunc(fits, func(other candidate) bool { return other.displaces(c, of) })
+		return slices.ContainsFunc(remaining, func(other candidate) bool {
+			return other.Backup == c.Backup || other.sharesShelf(c) && !other.displaces(c, of)
+		})
 	})
 }
 

@@ -36,6 +36,30 @@ func TestFitting_DoubtsTimesThatGoBack(t *testing.T) {
 	}
 }
 
+// A cluster and a copy of it both back a volume up, and one of them then gives its name to a new volume.
+func TestMeant_AnotherHolderOfTheNameDoesNotDecideBetweenTwoTimelines(t *testing.T) {
+	made := func(series byte, order uint64) candidate {
+		backup := archive.Backup{Series: archive.SeriesID{series}, AtMs: int64(order)}
+		return candidate{Manifest: &archive.Manifest{Backup: backup, Lineage: &archive.Lineage{LogIndex: order}}}
+	}
+	for name, c := range map[string]struct {
+		list []candidate
+		want []int64
+	}{
+		"it came between them": {[]candidate{made(1, 10), made(2, 20), made(1, 30)}, []int64{10, 30}},
+		"it came after both":   {[]candidate{made(1, 10), made(1, 20), made(2, 30)}, []int64{30}},
+		"it came before both":  {[]candidate{made(2, 10), made(1, 20), made(1, 30)}, []int64{20, 30}},
+	} {
+		var got []int64
+		for _, fit := range meant(c.list, nil, "") {
+			got = append(got, fit.Backup.AtMs)
+		}
+		if !slices.Equal(got, c.want) {
+			t.Errorf("%s: got %v, want %v", name, got, c.want)
+		}
+	}
+}
+
 func TestChoice_TwoBackupsWithOneShortIDAreAmbiguous(t *testing.T) {
 	genuine := archive.Backup{Sum: archive.Sum{1, 2, 3, 4, 5, 6, 7}}
 	forged := archive.Backup{Sum: archive.Sum{1, 2, 3, 4, 5, 6, 8}, AtMs: 1}
