@@ -120,6 +120,8 @@ func TestAuthority_IsReplacedUnderAGuestWithKillsAndAHostDown(t *testing.T) {
 	stop()
 	marks := stopGuest()
 	check(t, s.Kill("a"))
+	expectExportWarning(t, s, "b", "prod/marks")
+	promote(t, s, "prod/marks", "b")
 	if copied := at(t, s, "b", "volume", "export", "prod/marks", "-"); len(marks) == 0 || !strings.HasPrefix(copied, string(marks)) {
 		t.Errorf("the guest has flushed %d bytes, but the copy has %q", len(marks), strings.TrimRight(copied, "\x00"))
 	}
