@@ -325,7 +325,7 @@ func TestRestart_RemovedVolumesAreNoProblemAfterACrash(t *testing.T) {
 		check(t, s.Kill("a"))
 		check(t, s.Start(t.Context(), "a"))
 		at(t, s, "a", "status", "--wait")
-		testkit.Eventually(t, "status has no problem", func() bool { return !strings.Contains(at(t, s, "a", "status"), "problem") })
+		testkit.Eventually(t, "status is healthy", func() bool { return strings.HasPrefix(at(t, s, "a", "status"), "healthy") })
 	}
 }
 
