@@ -52,9 +52,9 @@ func markSteadily(t *testing.T, s *e2e.Sites, volume string) (stop func() (marks
 	t.Cleanup(func() { check(t, e2e.KillMachines(s.Folder("a"))) })
 	boot, err := shellFiles()
 	check(t, err)
-	at(t, s, "a", append([]string{"vm", "create", "marker", "--size", "1M", "--memory", "256M"}, boot...)...)
-	at(t, s, "a", "vm", "attach", "marker", volume)
-	guest := booted(t, s, "a", "marker", "vm", "start")
+	at(t, s, "a", append([]string{"vm", "create", "prod/marker", "--size", "1M", "--memory", "256M"}, boot...)...)
+	at(t, s, "a", "vm", "attach", "prod/marker", volume)
+	guest := booted(t, s, "a", "prod/marker", "vm", "start")
 	guest.do(`wait_for 'ls /dev/vdb'; (until [ -e /run/stop ]; do n=$((n + 1)); echo $n >>/run/marks; ` +
 		`dd if=/run/marks of=/dev/vdb conv=fsync 2>>/run/said || : >/run/failed; sleep 0.2; done; : >/run/ended) & true`)
 	return func() (marks []byte) {
@@ -67,7 +67,7 @@ func markSteadily(t *testing.T, s *e2e.Sites, volume string) (stop func() (marks
 	}
 }
 
-// A guest and an NBD client are at site a, and their sync copies at b. The guest's volume inherits that placement. The host at d is down
+// A guest and an NBD client are at site a, and their sync copies at b. The guest's disks inherit that placement. The host at d is down
 // during each replacement. The host that runs the command is killed at each step, and so is the host with the copies.
 //
 //test:slow
