@@ -18,6 +18,7 @@ import (
 	"scstore/internal/storage/files"
 	"scstore/internal/storage/mount"
 	"scstore/internal/testkit"
+	"scstore/nbd"
 )
 
 // mountAt returns what a mount at a host would show.
@@ -93,6 +94,49 @@ func TestDrain_WaitsForWorkInFlight(t *testing.T) {
 	if got := sure(b1.exported(ctx, "copied"))(t); !bytes.HasPrefix(got, content) {
 		t.Errorf("the file begins with %d", got[0])
 	}
+}
+
+// The host that takes a volume disconnects its readers. Another reader is at a third host.
+//
+//test:slow
+func TestDrain_WaitsForAReaderAtTheDestination(t *testing.T) {
+	t.Parallel()
+	f, ctx := newFleet(t, "a1", "b1", "c1"), t.Context()
+	a1 := f.hosts["a1"]
+	var readers []*nbd.Client
+	for _, site := range []string{"b", "c"} {
+		folder := "to-" + site + "/"
+		name := folder + "v"
+		f.volume("a1", name, api.Placement{})
+		f.rule(api.SetPolicy{Name: folder, Sites: &[]string{"a", site}})
+		f.write(name, 12, pastValue)
+		for _, host := range []string{"b1", "c1"} {
+			f.hosts[host].mustGet(t, name)
+			readers = append(readers, f.hosts[host].dial(t, name))
+		}
+		f.write(name, 12, presentValue)
+	}
+
+	drained := make(chan error, 1)
+	go func() {
+		d, err := a1.DrainHost(ctx, "a1", api.DrainHost{WithinMs: 600_000})
+		drained <- errors.Join(err, d.Err())
+	}()
+	testkit.Eventually(t, "the drain is under way, and the vote has left", func() bool {
+		left := sure(f.hosts["b1"].Dependents(ctx, "a1"))(t)
+		return !slices.ContainsFunc(left, func(d api.Dependent) bool { return d.Kind == api.DependsVote })
+	})
+	for _, reader := range readers {
+		got := make([]byte, scstore.BlockSize)
+		if f.try(reader.ReadAt(ctx, got, 12*scstore.BlockSize)); got[0] != pastValue {
+			t.Errorf("a reader has got %d", got[0])
+		}
+		f.try(reader.Close())
+	}
+	f.try(<-drained)
+	f.off("a1")
+	f.wantBlock("b1", "to-b/v", 12, presentValue)
+	f.wantBlock("c1", "to-c/v", 12, presentValue)
 }
 
 // A file is taken from the host that writes it. Its inode has the length of an earlier moment then.

@@ -437,14 +437,15 @@ func TestInPassing_AFileKeepsItsPoliciesWhenAProgramSavesIt(t *testing.T) {
 func TestInPassing_ADrainWaitsForAReaderOfAVersionThatOnlyItHas(t *testing.T) {
 	t.Parallel()
 	ctx, f := t.Context(), newFleet(t, "a1", "b1", "c1")
-	f.volume("a1", "v", api.Placement{})
-	f.write("v", 12, pastValue)
-	f.hosts["c1"].mustGet(t, "v")
-	reader := f.hosts["c1"].dial(t, "v")
-	f.write("v", 12, presentValue)
+	f.volume("a1", "west/v", api.Placement{})
+	f.rule(api.SetPolicy{Name: "west/", Sites: &[]string{"a", "b"}}) // Measured round trips would decide between b and c.
+	f.write("west/v", 12, pastValue)
+	f.hosts["c1"].mustGet(t, "west/v")
+	reader := f.hosts["c1"].dial(t, "west/v")
+	f.write("west/v", 12, presentValue)
 
 	d := sure(f.hosts["a1"].DrainHost(ctx, "a1", api.DrainHost{WithinMs: 3000}))(t)
-	if err := d.Err(); err == nil || !strings.Contains(err.Error(), "reads a version of v") {
+	if err := d.Err(); err == nil || !strings.Contains(err.Error(), "reads a version of west/v") {
 		t.Errorf("the drain ends with %v: %+v", err, d)
 		f.off("a1")
 	}

@@ -49,7 +49,8 @@ type Dependent struct {
 	api.Dependent
 	Volume scstore.VolumeID // zero unless it is about data
 	Group  meta.GroupID
-	Stuck  bool // it stays until a person acts
+	At     meta.HostID // of a reader or of NAT connections, the host that has them
+	Stuck  bool        // it stays until a person acts
 
 	disks []scstore.VolumeID // of a VM, those that the host writes
 }
@@ -157,10 +158,14 @@ func (f *Finder) with(ctx context.Context, host meta.HostID, work []api.Dependen
 	for _, d := range work {
 		list = append(list, Dependent{Dependent: d})
 	}
-	slices.SortFunc(list, func(a, b Dependent) int {
-		return cmp.Or(cmp.Compare(slices.Index(order, a.Kind), slices.Index(order, b.Kind)), cmp.Compare(a.Name, b.Name), cmp.Compare(a.User, b.User))
-	})
-	return slices.CompactFunc(list, func(a, b Dependent) bool { return a.Kind == b.Kind && a.Name == b.Name && a.User == b.User })
+	slices.SortFunc(list, compare)
+	return slices.CompactFunc(list, func(a, b Dependent) bool { return compare(a, b) == 0 })
+}
+
+// compare gives the order of a list.
+func compare(a, b Dependent) int {
+	byKind := cmp.Compare(slices.Index(order, a.Kind), slices.Index(order, b.Kind))
+	return cmp.Or(byKind, cmp.Compare(a.Name, b.Name), cmp.Compare(a.User, b.User), cmp.Compare(a.At, b.At))
 }
 
 func draining(h meta.Host) bool { return h.State == meta.HostActive && h.Mark.Kind == meta.MarkLeaving }
@@ -218,7 +223,7 @@ func (f *Finder) connections(ctx context.Context, q *query) (list []Dependent) {
 			mu.Lock()
 			defer mu.Unlock()
 			for _, d := range theirs {
-				list = append(list, Dependent{Dependent: d})
+				list = append(list, Dependent{Dependent: d, At: disk})
 			}
 		})
 	}

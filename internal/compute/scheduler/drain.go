@@ -36,7 +36,7 @@ type drain struct {
 	by     time.Time
 	begun  time.Time
 	report api.DrainReport
-	// Until clientsEnd, a volume stays for the programs that have it open: a hand-off ends their writes.
+	// Until clientsEnd, a volume stays for the programs that have it open: a hand-off disconnects them.
 	clientsEnd time.Time
 
 	mu       sync.Mutex
@@ -162,7 +162,7 @@ func (d *drain) round(ctx context.Context, list []dependents.Dependent) (moved b
 		switch {
 		case x.Kind == api.DependsVM && plan == nil:
 			plan = d.newDeparture(ctx, list)
-		case x.Kind == api.DependsVolume && time.Now().Before(d.clientsEnd) && hasClient(list, x.Name):
+		case d.staysForUsers(list, x, ""):
 		case x.Kind == api.DependsVolume, x.Kind == api.DependsCopy:
 			data = append(data, x)
 		case x.Kind == api.DependsVote:
@@ -174,7 +174,8 @@ func (d *drain) round(ctx context.Context, list []dependents.Dependent) (moved b
 	}
 	var results []bool
 	var moving sync.WaitGroup
-	moving.Go(func() { results = inParallel(data, func(x dependents.Dependent) bool { return d.moveData(ctx, x) }) })
+	move := func(x dependents.Dependent) bool { return d.moveData(ctx, list, x) }
+	moving.Go(func() { results = inParallel(data, move) })
 	if plan != nil {
 		plan.run(ctx)
 	}
@@ -191,9 +192,13 @@ func (d *drain) round(ctx context.Context, list []dependents.Dependent) (moved b
 	return moved
 }
 
-// hasClient reports whether a program has a volume open at the host.
-func hasClient(list []dependents.Dependent, volume string) bool {
-	return slices.ContainsFunc(list, func(x dependents.Dependent) bool { return x.Kind == api.DependsClient && x.Name == volume })
+// staysForUsers reports whether a volume stays for now, because a hand-off would disconnect a program that the drain waits for: one at
+// this host, or a reader at the destination. The argument to is empty while no destination is chosen.
+func (d *drain) staysForUsers(list []dependents.Dependent, x dependents.Dependent, to meta.HostID) bool {
+	disconnected := func(user dependents.Dependent) bool {
+		return user.Name == x.Name && (user.Kind == api.DependsClient || user.Kind == api.DependsReader && user.At == to)
+	}
+	return x.Kind == api.DependsVolume && time.Now().Before(d.clientsEnd) && slices.ContainsFunc(list, disconnected)
 }
 
 // allowVoteToLeave lets the cluster take this host's vote, which it then does by itself.

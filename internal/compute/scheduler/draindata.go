@@ -71,12 +71,18 @@ func (d *drain) haven(ctx context.Context, x dependents.Dependent, bytes int64, 
 	return c.Disk(0), nil
 }
 
+// errStaysForUsers is no failed attempt: the drain asks again in its next round.
+var errStaysForUsers = errors.New("the volume stays for a reader at its destination")
+
 // moveData hands a volume over, or has another host fetch a copy. It reports whether that has worked.
-func (d *drain) moveData(ctx context.Context, x dependents.Dependent) bool {
+func (d *drain) moveData(ctx context.Context, list []dependents.Dependent, x dependents.Dependent) bool {
 	if x.Kind == api.DependsVolume && x.Name == x.Volume.String() { // it is being created, or is a remainder that the cleaner removes
 		return false
 	}
-	err := d.moveToHaven(retry.Begin(ctx, 0, nil), x)
+	err := d.moveToHaven(retry.Begin(ctx, 0, nil), list, x)
+	if errors.Is(err, errStaysForUsers) {
+		return false
+	}
 	d.tried(keyOf(x), err)
 	if err != nil {
 		d.Logger.Warn("data stay at this host", "volume", x.Name, "err", err)
@@ -85,7 +91,7 @@ func (d *drain) moveData(ctx context.Context, x dependents.Dependent) bool {
 }
 
 // moveToHaven tries the next host if one has no space after all, because the moves of a round choose at the same time.
-func (d *drain) moveToHaven(ctx context.Context, x dependents.Dependent) error {
+func (d *drain) moveToHaven(ctx context.Context, list []dependents.Dependent, x dependents.Dependent) error {
 	var full []meta.HostID
 	var refusal error
 	live, older := d.sizeOf(ctx, x)
@@ -96,6 +102,9 @@ func (d *drain) moveToHaven(ctx context.Context, x dependents.Dependent) error {
 		}
 		if err != nil {
 			return cmp.Or(refusal, err)
+		}
+		if d.staysForUsers(list, x, to) {
+			return errStaysForUsers
 		}
 		if x.Kind == api.DependsCopy {
 			refusal = d.copyTo(ctx, to, x)
