@@ -52,6 +52,10 @@ var (
 	userTable   = matching(`^internal/host TestUsers_MeetEveryCommand`)
 	protections = matching(`^internal/host TestProtections_MeetEveryCommand`)
 	refusals    = matching(`^internal/host TestProtections_MeetEveryRefusal`)
+	frontends   = matching(`^internal/frontend/(openstack|guard)[/ ]`)
+	hostLives   = matching(`^internal/host TestLives_`)
+	hostCopies  = matching(`^internal/host Test(InPassing|Room|Promise|Drain)_`)
+	hostSites   = matching(`^internal/host Test(Backups|Drill|Sites?|Siblings)_`)
 	backupSeeds = matching(`^internal/backup TestSimulation_(EveryBackup|Catches)`)
 	serial      = matching(`^(\.|consensus/meta\S*|consensus/handoff|internal/storage/history/rules|sim) `) // no goroutines share data
 
@@ -111,9 +115,13 @@ var parts = []part{
 	},
 	{name: "race-store", targets: inRace, tags: checked, race: true, has: except(store, virtual)},
 	{
-		name: "race-hosts", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"},
-		has: except(hosts, virtual, userTable, protections, refusals),
+		name: "race-hosts", targets: inRace, tags: checked, race: true,
+		has: except(hosts, virtual, userTable, protections, refusals, frontends, hostLives, hostCopies, hostSites),
 	},
+	{name: "race-apis", targets: inRace, tags: checked, race: true, flags: []string{"-p=1"}, has: except(frontends, virtual)},
+	{name: "race-lives", targets: inRace, tags: checked, race: true, has: except(hostLives, virtual)},
+	{name: "race-copies", targets: inRace, tags: checked, race: true, has: except(hostCopies, virtual)},
+	{name: "race-sites", targets: inRace, tags: checked, race: true, has: except(hostSites, virtual)},
 	{name: "race-users", targets: inRace, tags: checked, race: true, has: userTable},
 	{
 		name: "race-protections", targets: inRace, tags: checked, race: true, has: matching(`^internal/host TestProtections_MeetEvery`),
