@@ -2,7 +2,6 @@ package consensus
 
 import (
 	"context"
-	"slices"
 	"time"
 
 	"github.com/lni/vfs"
@@ -27,11 +26,6 @@ func (c *Cluster) ProposeBytes(ctx context.Context, id scstore.GroupID, b []byte
 // PlainEntry is an entry as hosts propose them.
 func PlainEntry(cluster scstore.ClusterID, group scstore.GroupID, c meta.Command) []byte {
 	return entry{group: group, commands: []meta.Command{c}}.encode(cluster)
-}
-
-// LargeEntry repeats a command as often as an entry allows.
-func LargeEntry(cluster scstore.ClusterID, group scstore.GroupID, c meta.Command) []byte {
-	return entry{group: group, commands: slices.Repeat([]meta.Command{c}, MaxEntryCommands)}.encode(cluster)
 }
 
 // NewerEntry is an entry of a version to come.

@@ -16,6 +16,7 @@ import (
 	"scstore/consensus"
 	"scstore/consensus/consensustest"
 	"scstore/consensus/meta"
+	"scstore/consensus/meta/annex"
 	"scstore/internal/testkit"
 )
 
@@ -123,7 +124,9 @@ func TestCluster_GoesOnAfterBurstsThatFillTheBuffersOfTheLog(t *testing.T) {
 		_, err := c.Propose(t.Context(), theGroup, createVolume(n))
 		return err == nil || errors.Is(err, scstore.ErrExists)
 	}
-	large := consensus.LargeEntry(theCluster, theGroup, createVolume(0))
+	// The bursts consist of few commands, because a build with invariants checks the whole state after each.
+	put := annex.Put{Key: "filler", Value: strings.Repeat("x", 25<<10)}
+	large := consensus.PlainEntry(theCluster, theGroup, meta.Command{Op: put})
 	for round := range 40 {
 		testkit.Eventually(t, "the log takes a command", func() bool { return propose(round) })
 		var burst sync.WaitGroup
