@@ -84,6 +84,19 @@ func TestRelease_MountOfTheFifthGoesOn(t *testing.T) {
 	tool(t, "env", "CHECK_RELEASE="+releasedProgram(t, fifthRelease), "python3", checker, program, "handover")
 }
 
+// sixthRelease is the commit of release 0.6.
+const sixthRelease = "22b9844d"
+
+// TestRelease_InterfaceAndMountOfTheSixth looks for each command, flag, route, field and metric of release 0.6. It also replaces a
+// host of that release while a program has a file of its mount open.
+//
+//test:slow
+func TestRelease_InterfaceAndMountOfTheSixth(t *testing.T) {
+	t.Parallel()
+	checker := filepath.Join(releaseData, sixthRelease, checkerFolder, checkerName)
+	tool(t, "env", "CHECK_RELEASE="+releasedProgram(t, sixthRelease), "python3", checker, program, "interface", "handover")
+}
+
 // TestRelease_FoldersOpenYearsLater starts hosts whose certificates have long expired.
 //
 //test:slow
