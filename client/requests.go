@@ -91,6 +91,9 @@ type Libvirt = api.Libvirt
 // LibvirtEvent is a call of libvirt's hook, with the parts of the domain that belong to scstore.
 type LibvirtEvent = api.LibvirtEvent
 
+// LibvirtOffer names a disk that is about to be added to a running domain.
+type LibvirtOffer = api.LibvirtOffer
+
 // Login is a request for a token.
 type Login = api.Login
 

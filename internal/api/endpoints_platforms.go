@@ -28,6 +28,8 @@ type LibvirtService interface {
 	// LibvirtHook acts on a call of libvirt's hook. Errors: ErrBusy if a disk is written by another guest; those of
 	// Announce and Move.
 	LibvirtHook(ctx context.Context, req LibvirtEvent) error
+	// OfferToLibvirt lets QEMU's user open an export at this host for ten minutes. Errors: ErrBusy.
+	OfferToLibvirt(ctx context.Context, req LibvirtOffer) error
 }
 
 // How long an announcement lasts while no client is connected at its destination.
@@ -77,13 +79,18 @@ type LibvirtEvent struct {
 	Operation string   `json:"operation"` // migrate, restore, prepare or release
 	Domain    string   `json:"domain"`
 	Volumes   []string `json:"volumes,omitempty" names:"volume"` // that the domain writes
+	Reads     []string `json:"reads,omitempty" names:"volume"`   // its read-only disks, and those beneath overlays
 	Cards     []string `json:"cards,omitempty"`                  // the network devices of its ports
 
 	// Only restore and release have these, which bind saved memory to the content of the disks.
-	Reads       []string `json:"reads,omitempty" names:"volume"` // its read-only disks, and those beneath overlays
-	Run         string   `json:"run,omitempty"`                  // the mark of one run of the domain, which libvirt saves with its memory
-	ManagedSave string   `json:"managed_save,omitempty"`         // identifies the file of virsh managedsave, if there is one
-	Unsaved     bool     `json:"unsaved,omitempty"`              // libvirt says that the domain has ended without saving its memory
+	Run         string `json:"run,omitempty"`          // the mark of one run of the domain, which libvirt saves with its memory
+	ManagedSave string `json:"managed_save,omitempty"` // identifies the file of virsh managedsave, if there is one
+	Unsaved     bool   `json:"unsaved,omitempty"`      // libvirt says that the domain has ended without saving its memory
+}
+
+// LibvirtOffer names a disk that is about to be added to a running domain.
+type LibvirtOffer struct {
+	Export string `json:"export" names:"volume"` // a volume, an image or a snapshot
 }
 
 var announceMove = declare(op[with[Announce], Announcement]{
@@ -183,5 +190,21 @@ var libvirtHook = declare(op[with[LibvirtEvent], none]{
 // LibvirtHook prepares the disks and ports of a domain that libvirt starts or receives at this host, or releases them.
 func (c Calls) LibvirtHook(ctx context.Context, req LibvirtEvent) error {
 	_, err := libvirtHook.call(ctx, c, with[LibvirtEvent]{req})
+	return err
+}
+
+var offerToLibvirt = declare(op[with[LibvirtOffer], none]{
+	id: "OfferToLibvirt", route: "POST /v1/libvirt/offers", rule: need(admin, InCluster),
+	serve: func(ctx context.Context, s Service, in with[LibvirtOffer]) (none, error) {
+		return none{}, s.OfferToLibvirt(ctx, in.Body)
+	},
+	audit: func(in with[LibvirtOffer], _ none) Change {
+		return changed(KindVolume, in.Body.Export, "was offered to the guests of libvirt")
+	},
+})
+
+// OfferToLibvirt lets QEMU's user open an export at this host for ten minutes, so that it can be added to a running domain.
+func (c Calls) OfferToLibvirt(ctx context.Context, req LibvirtOffer) error {
+	_, err := offerToLibvirt.call(ctx, c, with[LibvirtOffer]{req})
 	return err
 }

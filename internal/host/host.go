@@ -72,28 +72,29 @@ type Host struct {
 	started  time.Time
 	registry *prometheus.Registry
 
-	folder    *folder.Folder
-	scratch   string // see ScratchDir
-	blocks    *block.Store
-	cluster   *cluster.Cluster // nil if the store is only checked
-	names     *catalog.Catalog
-	audit     *audit.Store // nil until it is open
-	replicas  *replica.Set // nil until it is open
-	placer    *placement.Placer
-	finder    *dependents.Finder
-	protector *protection.Parts
-	past      *history.Parts
-	backups   *backup.Parts
-	enforcer  *limits.Enforcer
-	limiter   *limits.Service
-	safeguard *safeguard.Guard
-	drills    *drill.Service // nil without compute, like machines and scheduling
-	problems  *problem.Board
-	loop      *control.Loop
-	prepared  scheduler.Prepared
-	libvirt   *libvirt.Socket
-	jobList   *job.Registry
-	lost      health.Losses
+	folder        *folder.Folder
+	scratch       string // see ScratchDir
+	blocks        *block.Store
+	cluster       *cluster.Cluster // nil if the store is only checked
+	names         *catalog.Catalog
+	audit         *audit.Store // nil until it is open
+	replicas      *replica.Set // nil until it is open
+	placer        *placement.Placer
+	finder        *dependents.Finder
+	protector     *protection.Parts
+	past          *history.Parts
+	backups       *backup.Parts
+	enforcer      *limits.Enforcer
+	limiter       *limits.Service
+	safeguard     *safeguard.Guard
+	drills        *drill.Service // nil without compute, like machines and scheduling
+	problems      *problem.Board
+	loop          *control.Loop
+	prepared      scheduler.Prepared
+	libvirt       *libvirt.Socket
+	libvirtOffers *libvirt.Offers
+	jobList       *job.Registry
+	lost          health.Losses
 
 	parts                    []part            // the open parts, in the order in which they were opened
 	entrances                []health.Entrance // both of them
@@ -207,8 +208,10 @@ func Open(ctx context.Context, o Options) (*Host, error) {
 func (h *Host) openServers(secure *tls.Config) {
 	clients := h.folder.MaxFiles / 4 // of each kind; the logs need the rest
 	service := guard.New(audit.Record(h.safeguard.Wrap(h), h.audit.Tell), h.Accounts, locks{compute.NewRestrictions(h.cluster), h})
+	h.libvirtOffers = &libvirt.Offers{Guests: h.Guests, NameOf: h.Names.NameHere}
+	exports := h.libvirtOffers.Guard(service.Exports(h.Exports, h.o.NBDDefault))
 	h.nbd = nbd.NewServer(nbd.Options{
-		Exports: guestExports{service.Exports(h.Exports, h.o.NBDDefault)}, Logger: h.log, Registerer: h.registry,
+		Exports: guestExports{exports}, Logger: h.log, Registerer: h.registry,
 		MaxConnections: min(clients, nbd.DefaultMaxConnections), MaxHandshakes: min(clients, nbd.DefaultMaxHandshakes),
 	})
 	h.api = api.NewServer(api.Options{

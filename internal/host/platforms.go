@@ -18,6 +18,7 @@ import (
 type libvirtCalls struct {
 	*libvirt.Socket
 	*libvirt.Hook
+	*libvirt.Offers
 }
 
 // openPlatforms opens what serves the guests of other platforms. Precondition: the NBD server is among the parts, so
@@ -48,7 +49,8 @@ func (h *Host) openLibvirt() []func(context.Context) {
 		Disks:  volumes.Platform{Users: h.VolumeUsers, Commands: audit.Record(h, h.audit.Tell)},
 		Memory: h.SavedMemory,
 		Cards:  network.GuestCards{Networks: h.networks},
-	}}
+		Offers: h.libvirtOffers,
+	}, h.libvirtOffers}
 	socket.Open()
 	inspector := &libvirt.Inspector{Socket: socket, NBD: h.o.nbdAddr.Address, Bypasses: h.Bypasses, Logger: h.log}
 	return []func(context.Context){inspector.Serve, libvirt.Resumer{Guests: h.Guests, Full: h.replicas.Full, Logger: h.log}.Serve}

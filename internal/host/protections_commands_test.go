@@ -236,7 +236,7 @@ var protectedCommands = []protectedCommand{
 var unprotectedCommands = map[string]string{
 	"it is a step or a dry run of a command of the table": "Acquire Claim Disconnect FitVM LibvirtHook PreviewPlacement Publish",
 	"it runs commands of the table":                       "ApplySchedule FailBack FailOver UploadImage",
-	"it changes only a process":                           "CancelJob PauseVM RestartVM SetLibvirt StopVM Unmount",
+	"it changes only a process":                           "CancelJob OfferToLibvirt PauseVM RestartVM SetLibvirt StopVM Unmount",
 	"it only reads or repairs":                            "Scrub TestBackupTarget VerifyBackups",
 	"it changes only how a target is reached":             "AddBackupTarget SetBackupTarget",
 	"it changes only networks":                            harmlessCommands["it changes only networks"],

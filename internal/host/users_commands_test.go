@@ -161,6 +161,7 @@ var harmlessCommands = map[string]string{
 	"it makes something under a free name":    "CreateVolume ImportImage UploadImage Drill",
 	"it only reads, repairs or delays":        "BackUp VerifyBackups Scrub SetLimit Maintain PreviewPlacement PreviewRename",
 	"its purpose is to end the user":          "StopVM PauseVM CancelJob RemoveUser RemoveUserToken SetRole",
+	"it only admits a client":                 "OfferToLibvirt",
 	"it is refused until nothing is left":     "Unmount SetLibvirt RemoveSite RemoveProject",
 	"it changes only backups":                 "SetBackupPolicy RemoveBackups AddBackupTarget RemoveBackupTarget SetBackupTarget TestBackupTarget",
 	"it changes only networks": "RemoveAddress AddAddress AttachAddress Expose Unexpose CreateNetwork RemoveNetwork SetDNS SetGateway " +

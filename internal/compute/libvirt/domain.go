@@ -135,14 +135,14 @@ var cardName = regexp.MustCompile(`^scs[0-9a-f]+p[0-9a-f]+g$`)
 
 // Event describes a call of the hook to the host with these NBD sockets. It reports false if that has nothing to do.
 func (d Domain) Event(operation string, sockets []string) (e api.LibvirtEvent, concerns bool) {
-	e = api.LibvirtEvent{Operation: operation, Domain: d.Name}
+	e = api.LibvirtEvent{Operation: operation, Domain: d.Name, Reads: d.reads(sockets)}
 	for _, k := range d.disksAt(sockets) {
 		if k.ReadOnly == nil {
 			e.Volumes = append(e.Volumes, k.Source.Export)
 		}
 	}
 	if operation == OpRestore || operation == OpRelease {
-		e.Run, e.Reads = d.Run.ID, d.reads(sockets)
+		e.Run = d.Run.ID
 	}
 	for _, card := range d.Cards {
 		if card.Type == "ethernet" && cardName.MatchString(card.Target.Device) {

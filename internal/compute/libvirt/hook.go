@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -53,6 +54,7 @@ type Hook struct {
 	Disks  Disks
 	Cards  Cards
 	Memory Memory
+	Offers *Offers
 
 	mu       sync.Mutex
 	arrivals map[string]time.Time // by domain, the time of its OpMigrate
@@ -74,6 +76,7 @@ func (h *Hook) LibvirtHook(ctx context.Context, e api.LibvirtEvent) error {
 		h.refused.Delete(e.Domain)
 		return nil
 	case OpRelease:
+		h.Offers.withdraw(e.Domain, slices.Concat(e.Volumes, e.Reads))
 		err := h.Disks.Release(ctx, e.Domain, e.Volumes)
 		for _, card := range e.Cards {
 			err = errors.Join(err, h.Cards.Remove(card))
@@ -119,8 +122,10 @@ func (h *Hook) prepare(ctx context.Context, e api.LibvirtEvent) error {
 			return err
 		}
 	}
-	if len(e.Volumes) == 0 {
-		return nil
+	if len(e.Volumes) > 0 {
+		if err := bring(ctx, e.Domain, e.Volumes); err != nil {
+			return err
+		}
 	}
-	return bring(ctx, e.Domain, e.Volumes)
+	return h.Offers.add(e.Domain, slices.Concat(e.Volumes, e.Reads))
 }

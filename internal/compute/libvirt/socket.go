@@ -3,6 +3,7 @@
 //	install.go  what scstore libvirt setup writes: the hook's script
 //	apparmor.go its rules for AppArmor
 //	socket.go   an NBD socket that belongs to QEMU's user, and has the same path at every host
+//	offers.go   the disks that this user can open there
 //	domain.go   the XML of domains, disks and network cards
 //	hook.go     takes the disks for a start, and announces their move for a migration
 //	run.go      marks each run of a domain, so that saved memory can be told from other saved memory

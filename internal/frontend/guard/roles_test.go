@@ -105,7 +105,7 @@ var leastRoles = map[string]string{
 		"Maintain ApplySchedule DrainHost AttachAddress SetRouting SetGateway CreateNetwork Doctor Evacuation Expose GC " +
 		"RemoveNetwork Scrub Unexpose",
 	"cluster admin": "LibvirtHook SetLibvirt Acquire AddDemand AddAddress RemoveAddress AddUser AttachPort Certify Claim Disconnect CreateProject Mount NewToken NewUserToken Publish RemoveHost RemoveProject RemoveSite RemoveToken " +
-		"ReplaceAuthority " +
+		"ReplaceAuthority OfferToLibvirt " +
 		"AddBackupTarget SetBackupTarget TestBackupTarget RemoveBackupTarget RemoveBackups RemoveUser SetPassword SetProject SetRole Tokens Unmount",
 }
 

@@ -228,7 +228,7 @@ func callHook(ctx context.Context, c *api.Client, event api.LibvirtEvent) error 
 }
 
 // printDiskXML is nbd url --libvirt. A volume is writable in it at any host, because the hook brings the volume there.
-func printDiskXML(ctx context.Context, e *cli.Env, n api.NBD, x api.NBDExport, target string) error {
+func printDiskXML(ctx context.Context, e *cli.Env, c *api.Client, n api.NBD, x api.NBDExport, target string) error {
 	own, isUnix := strings.CutPrefix(n.Address, "unix:")
 	if n.Libvirt == "" && !isUnix {
 		return scstore.Hint(fmt.Errorf("the host has no socket for libvirt: %w", scstore.ErrNotFound), "run scstore libvirt setup first")
@@ -240,6 +240,10 @@ func printDiskXML(ctx context.Context, e *cli.Env, n api.NBD, x api.NBDExport, t
 	if n.Libvirt == "" {
 		e.Message("QEMU's user may lack access to this socket, and the disk will not follow its guest: run scstore libvirt setup, " +
 			"and then this command again")
+	} else if err := c.OfferToLibvirt(ctx, api.LibvirtOffer{Export: x.Name}); errors.Is(err, scstore.ErrDenied) {
+		e.Message("a domain gets this disk at its next start; to add it to a running one, run this command on the domain's host")
+	} else if err != nil {
+		return err
 	}
 	return show.XML(e, libvirt.WithReconnect(ctx, text))
 }

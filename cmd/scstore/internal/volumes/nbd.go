@@ -72,7 +72,8 @@ With --tls DIR, the output is for a remote machine that has a client certificate
 scstore nbd certificate). qemu-img does not accept nbds URLs; give it the QEMU options
 instead.
 
-With --libvirt, print the <disk> element for a domain (see scstore libvirt setup).`,
+With --libvirt, print the <disk> element for a domain (see scstore libvirt setup). For the
+next ten minutes, that disk can also be added to a domain that is running on this host.`,
 		Args: cli.ExactArgs("NAME"),
 		RunE: e.Calling(func(cmd *cobra.Command, c *api.Client, args []string) error {
 			if xml && (qemu || folder != "") || !xml && cmd.Flags().Changed("target") {
@@ -83,7 +84,7 @@ With --libvirt, print the <disk> element for a domain (see scstore libvirt setup
 			case err != nil:
 				return err
 			case xml:
-				return printDiskXML(cmd.Context(), e, n, x, target)
+				return printDiskXML(cmd.Context(), e, c, n, x, target)
 			}
 			return printURL(e, n, x, qemu, folder)
 		}),
