@@ -6,8 +6,8 @@ import (
 	"strings"
 )
 
-// Role says what an account may do in a project, or in the whole cluster. Each role includes the
-// lower ones.
+// Role says what an account may do in a project, or in the whole cluster. Each role from RoleReader to RoleAdmin
+// includes the lower ones. RoleMonitor stands outside that order, so it must not be compared by its number.
 type Role uint8
 
 // The roles; stored, never renumber.
@@ -16,13 +16,14 @@ const (
 	RoleReader   Role = 1 // lists, describes and reads, also the content of disks
 	RoleOperator Role = 2 // creates, writes, moves and removes volumes and VMs
 	RoleAdmin    Role = 3 // gives roles; in the cluster, also manages accounts and hosts
+	RoleMonitor  Role = 4 // only in the cluster: reads its status and metrics, and no content
 )
 
-var roleNames = []string{"none", "reader", "operator", "admin"}
+var roleNames = []string{"none", "reader", "operator", "admin", "monitor"}
 
 // String returns the role's name.
 func (r Role) String() string {
-	if r > RoleAdmin {
+	if int(r) >= len(roleNames) {
 		return fmt.Sprintf("role %d", uint8(r))
 	}
 	return roleNames[r]
@@ -35,7 +36,7 @@ func (r Role) MarshalText() ([]byte, error) { return []byte(r.String()), nil }
 func (r *Role) UnmarshalText(text []byte) error {
 	i := slices.Index(roleNames, strings.ToLower(string(text)))
 	if i < 0 {
-		return fmt.Errorf("role %.20q, want reader, operator, admin or none: %w", text, ErrInvalid)
+		return fmt.Errorf("role %.20q, want monitor, reader, operator, admin or none: %w", text, ErrInvalid)
 	}
 	*r = Role(i)
 	return nil

@@ -163,6 +163,7 @@ const (
 	LevelVoters         = subject.LevelVoters
 	LevelOrigins        = subject.LevelOrigins
 	LevelAnnex          = subject.LevelAnnex
+	LevelMonitors       = subject.LevelMonitors
 	MaxLevel            = subject.MaxLevel
 	BugNone             = subject.BugNone
 	BugReusedEpoch      = subject.BugReusedEpoch

@@ -60,7 +60,7 @@ type (
 )
 
 var getStatus = declare(op[none, Status]{
-	id: "Status", route: "GET /v1/status", rule: need(reader, InCluster),
+	id: "Status", route: "GET /v1/status", rule: need(reader, InCluster).orMonitor(),
 	serve: func(ctx context.Context, s Service, _ none) (Status, error) { return s.Status(ctx) },
 })
 

@@ -32,7 +32,7 @@ type losing struct {
 }
 
 var getSafety = declare(op[none, Safety]{
-	id: "Safety", route: "GET /v1/safety", rule: need(reader, InAny),
+	id: "Safety", route: "GET /v1/safety", rule: need(reader, InAny).orMonitor(),
 	serve: func(ctx context.Context, s Service, _ none) (Safety, error) { return s.Safety(ctx) },
 })
 
@@ -52,7 +52,7 @@ func (c Calls) Grades(ctx context.Context) ([]GradedVM, error) {
 }
 
 var listVerdicts = declare(op[losing, []Verdict]{
-	id: "WhatIf", route: "GET /v1/verdicts", rule: need(reader, InAny),
+	id: "WhatIf", route: "GET /v1/verdicts", rule: need(reader, InAny).orMonitor(),
 	serve: func(ctx context.Context, s Service, in losing) ([]Verdict, error) { return s.WhatIf(ctx, in.Lost) },
 })
 

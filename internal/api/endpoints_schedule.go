@@ -172,7 +172,7 @@ func (c Calls) Measure(ctx context.Context, brief bool) (Measurements, error) {
 }
 
 var listHosts = declare(op[none, []Peer]{
-	id: "HostList", route: "GET /v1/hosts", rule: need(reader, InAny),
+	id: "HostList", route: "GET /v1/hosts", rule: need(reader, InAny).orMonitor(),
 	serve: func(ctx context.Context, s Service, _ none) ([]Peer, error) { return s.HostList(ctx) },
 })
 

@@ -79,7 +79,8 @@ var (
 	})
 
 	getOpenAPI = document("OpenAPI", "/v1/openapi.json", need(anyone, InPublic), "application/json", "Returns this document.")
-	getMetrics = document("Metrics", "/metrics", need(reader, InCluster), textContent, "Returns the host's metrics for Prometheus.")
+	getMetrics = document("Metrics", "/metrics", need(reader, InCluster).orMonitor(), textContent,
+		"Returns the host's metrics for Prometheus.")
 	getHealthz = document("Healthz", "/healthz", need(anyone, InPublic), textContent, "Answers while the host runs.")
 	getReadyz  = document("Readyz", "/readyz", need(anyone, InPublic), textContent, "Answers with 200 while the host is ready, else with 503.")
 	getIndex   = document("Index", "/{$}", need(anyone, InPublic), "text/html", "Returns the web page.")

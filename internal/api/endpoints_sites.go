@@ -46,7 +46,7 @@ type Sites interface {
 }
 
 var getCluster = declare(op[none, Cluster]{
-	id: "Cluster", route: "GET /v1/cluster", rule: need(reader, InAny),
+	id: "Cluster", route: "GET /v1/cluster", rule: need(reader, InAny).orMonitor(),
 	serve: func(ctx context.Context, s Service, _ none) (Cluster, error) { return s.Cluster(ctx) },
 })
 

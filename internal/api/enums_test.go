@@ -70,7 +70,7 @@ type enums struct {
 
 func newEnums() enums {
 	e := enums{map[string][]string{}, textEnums()}
-	for role := scstore.RoleNone; role <= scstore.RoleAdmin; role++ {
+	for role := scstore.RoleNone; role <= scstore.RoleMonitor; role++ {
 		e.ofTypes["scstore.Role"] = append(e.ofTypes["scstore.Role"], role.String())
 	}
 	for rank := scstore.RankUnknown + 1; rank <= scstore.RankClusterAdmin; rank++ {

@@ -31,6 +31,7 @@ func (m router) handle(e Endpoint, handler http.HandlerFunc) {
 			writeJSON(w, http.StatusUnauthorized, e)
 			return
 		}
+		ctx = e.Rule.lendToMonitor(ctx)
 		if r.Method == http.MethodGet {
 			ctx = retry.Look(ctx)
 		}

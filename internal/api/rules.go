@@ -15,6 +15,8 @@ type Rule struct {
 	Role  scstore.Role
 	In    Scope
 	Hosts bool // other hosts may use it, for a caller whom they have checked
+	// Monitors may use it as if they were readers of the cluster. Its answer has no content of disks or guests.
+	Monitors bool
 }
 
 // Scope says where an account needs the role of a Rule.
@@ -43,6 +45,20 @@ func need(role scstore.Role, in Scope) Rule { return Rule{Role: role, In: in} }
 func (rule Rule) orHost() Rule {
 	rule.Hosts = true
 	return rule
+}
+
+// orMonitor admits the accounts with the role monitor.
+func (rule Rule) orMonitor() Rule {
+	rule.Monitors = true
+	return rule
+}
+
+// lendToMonitor returns the context in which an endpoint serves its caller. A monitor has no rights but those that it gets here.
+func (rule Rule) lendToMonitor(ctx context.Context) context.Context {
+	if !rule.Monitors || !caller.RightsOf(ctx).Monitors {
+		return ctx
+	}
+	return caller.As(ctx, caller.Of(ctx), caller.Rights{Cluster: reader})
 }
 
 // admit applies the rule. A login that only looks gets no further than a reader's GET, and its own logout.

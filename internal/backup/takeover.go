@@ -12,6 +12,7 @@ import (
 
 	"scstore"
 	"scstore/consensus/meta"
+	"scstore/consensus/meta/accounts"
 	"scstore/consensus/meta/annex"
 	"scstore/internal/api"
 	"scstore/internal/backup/archive"
@@ -231,6 +232,11 @@ func (im *settingsImport) apply(ctx context.Context, s, now *setting) (err error
 	switch s.Kind {
 	case kindUser:
 		ops = changesOfUser(s, now, im.isOtherProject)
+		level := meta.LevelAccounts
+		for _, op := range ops {
+			level = max(level, accounts.LevelFor(op))
+		}
+		_, err = im.Log.Raise(ctx, meta.GroupNamespace, level)
 	case kindField:
 		field, _ := ops[0].(meta.SetSetting)
 		ops, err = nil, im.setField(ctx, s.Name, field.Field)

@@ -48,11 +48,13 @@ type SetRole struct {
 }
 
 func (m Membership) validate() error {
-	if m.Role > scstore.RoleAdmin {
+	switch {
+	case m.Role > scstore.RoleMonitor:
 		return fmt.Errorf("%v: %w", m.Role, scstore.ErrInvalid)
-	}
-	if m.Project == "" {
+	case m.Project == "":
 		return nil
+	case m.Role == scstore.RoleMonitor:
+		return fmt.Errorf("the role monitor exists only for the whole cluster: %w", scstore.ErrInvalid)
 	}
 	return validateName(m.Project)
 }

@@ -14,6 +14,9 @@ type Rights struct {
 	Projects map[string]scstore.Role // by name
 	Networks map[string]scstore.Role // the networks of these projects
 
+	// Monitors stands for scstore.RoleMonitor, which the fields above never have, because they are compared by their numbers.
+	Monitors bool
+
 	Lent bool // an API acts for a tenant with them: they have the lowest rank
 }
 
@@ -97,7 +100,7 @@ func (r Rights) Includes(other Rights) bool {
 			return false
 		}
 	}
-	return r.Cluster >= other.Cluster
+	return r.Cluster >= other.Cluster && (r.Monitors || r.SeesAll() || !other.Monitors)
 }
 
 // The checks below look no record up. So neither their answer nor their duration tells whether a name

@@ -88,12 +88,7 @@ func (r records) create(ctx context.Context, op meta.Op) error {
 	if err := (meta.Command{Op: op}).Validate(); err != nil {
 		return err
 	}
-	level := meta.LevelAccounts
-	_, scoped := op.(accounts.AddScopedToken)
-	if user, is := op.(accounts.AddUser); scoped || is && !accounts.PlainName(user.Name) {
-		level = meta.LevelScopes
-	}
-	if _, err := r.log.Raise(retry.Ensure(ctx), meta.GroupNamespace, level); err != nil {
+	if _, err := r.log.Raise(retry.Ensure(ctx), meta.GroupNamespace, accounts.LevelFor(op)); err != nil {
 		return err
 	}
 	return r.propose(ctx, op)

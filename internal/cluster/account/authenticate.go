@@ -49,6 +49,10 @@ func (d authenticator) passOf(s *accounts.State, digest accounts.Digest) pass {
 func rightsOf(s *accounts.State, roles []accounts.Membership) caller.Rights {
 	r := caller.Rights{Projects: map[string]scstore.Role{}, Networks: map[string]scstore.Role{}}
 	for _, m := range roles {
+		if m.Role == scstore.RoleMonitor {
+			r.Monitors = true
+			continue
+		}
 		if m.Project == "" {
 			r.Cluster = m.Role
 			continue
@@ -62,7 +66,8 @@ func rightsOf(s *accounts.State, roles []accounts.Membership) caller.Rights {
 	return r
 }
 
-// rolesOf returns the roles of a user that a scope leaves. A role in the cluster counts as one in the scope's project.
+// rolesOf returns the roles of a user that a scope leaves. A role in the cluster counts as one in the scope's project,
+// except for monitor, which no project has.
 func rolesOf(s *accounts.State, u accounts.User, scope accounts.Scope) []accounts.Membership {
 	if scope == (accounts.Scope{}) {
 		return u.Roles
@@ -70,7 +75,7 @@ func rolesOf(s *accounts.State, u accounts.User, scope accounts.Scope) []account
 	project, exists := s.ProjectName(scope.Project.String())
 	role := scstore.RoleNone
 	for _, m := range u.Roles {
-		if m.Project == "" || m.Project == project {
+		if m.Role != scstore.RoleMonitor && (m.Project == "" || m.Project == project) {
 			role = max(role, m.Role)
 		}
 	}

@@ -40,6 +40,9 @@ func (a tokens) scope(ctx context.Context, req api.NewUserToken, parent *account
 		}
 		return accounts.Scope{}, nil
 	}
+	if req.Role == scstore.RoleMonitor {
+		return accounts.Scope{}, fmt.Errorf("the role monitor exists only for the whole cluster: %w", scstore.ErrInvalid)
+	}
 	if err := caller.NeedProject(ctx, scstore.RoleReader, req.Project); err != nil {
 		return accounts.Scope{}, err
 	}

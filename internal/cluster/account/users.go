@@ -96,7 +96,7 @@ func (a users) SetRole(ctx context.Context, name string, req api.Membership) err
 		_, err = a.project(ctx, req.Project)
 	}
 	if err == nil {
-		err = a.propose(ctx, accounts.SetRole{Name: name, Membership: accounts.Membership(req)})
+		err = a.create(ctx, accounts.SetRole{Name: name, Membership: accounts.Membership(req)})
 	}
 	if err != nil {
 		return fmt.Errorf("set the role: %w", err)

@@ -87,7 +87,10 @@ func (v visit) passIn(s *accounts.State) pass {
 	}
 	var roles []accounts.Membership
 	for _, m := range u.Roles {
-		roles = append(roles, accounts.Membership{Project: m.Project, Role: min(m.Role, scstore.RoleReader)})
+		if m.Role != scstore.RoleMonitor {
+			m.Role = scstore.RoleReader
+		}
+		roles = append(roles, m)
 	}
 	return pass{Token: v.Token, user: u.Name, rights: rightsOf(s, roles), visit: true}
 }

@@ -34,6 +34,7 @@ func TestGolden_RolesOfRoutes(t *testing.T) {
 			tokens = append(tokens, h.user(t, project+role.String(), project, role))
 		}
 	}
+	tokens = append(tokens, h.user(t, "monitor", "", scstore.RoleMonitor))
 	routes := map[string][]string{} // by audience.admitted
 	fill := strings.NewReplacer("networks/{name}", "networks/blue", "{name}", "prod%2Fnone", "{dir}", url.PathEscape(t.TempDir()+"/no/folder"), "{$}", "", "{", "", "}", "")
 	for _, endpoint := range api.Endpoints() {
@@ -74,20 +75,22 @@ func TestGolden_RolesOfRoutes(t *testing.T) {
 }
 
 // audience is a heading of docs/roles.md. admitted has a digit for each of these callers: one without an account, one without a
-// role, the admin of another project, the three roles in the project, and the three in the cluster.
+// role, the admin of another project, the three roles in the project, the three in the cluster, and a monitor.
 type audience struct{ admitted, title string }
 
 var audiences = []audience{
-	{"111111111", "No account"},
-	{"011111111", "Any account"},
-	{"001111111", "Reader of any project"},
-	{"001011011", "Operator of any project"},
-	{"001001001", "Admin of any project"},
-	{"000111111", "Reader of the project"},
-	{"000011011", "Operator of the project"},
-	{"000000111", "Reader of the cluster"},
-	{"000000011", "Operator of the cluster"},
-	{"000000001", "Admin of the cluster"},
+	{"1111111111", "No account"},
+	{"0111111111", "Any account"},
+	{"0011111111", "Monitor, or reader of any project"},
+	{"0000001111", "Monitor, or reader of the cluster"},
+	{"0011111110", "Reader of any project"},
+	{"0010110110", "Operator of any project"},
+	{"0010010010", "Admin of any project"},
+	{"0001111110", "Reader of the project"},
+	{"0000110110", "Operator of the project"},
+	{"0000001110", "Reader of the cluster"},
+	{"0000000110", "Operator of the cluster"},
+	{"0000000010", "Admin of the cluster"},
 }
 
 // leastRoles has the calls of the service by the least role that passes the guard, for the name prod/x.

@@ -8,6 +8,7 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"scstore"
 	"scstore/cmd/scstore/internal/cli"
 	"scstore/internal/api"
 	"scstore/internal/base/plural"
@@ -15,6 +16,7 @@ import (
 
 const rolesHelp = `A role applies to one project, or to the whole cluster:
 
+  monitor   can read the status and the metrics of the whole cluster, and nothing else
   reader    can list, inspect and read, including the content of disks
   operator  can also create, write, move and remove volumes and VMs
   admin     can also grant roles; a cluster admin also manages accounts, projects and hosts`
@@ -38,10 +40,11 @@ func (f *roleFlags) define(cmd *cobra.Command) {
 
 func (f *roleFlags) membership(cmd *cobra.Command, role string) (api.Membership, error) {
 	m := api.Membership{Project: projectName(f.project)}
-	if f.cluster == (m.Project != "") {
+	err := m.Role.UnmarshalText([]byte(role))
+	inCluster := f.cluster || m.Role == scstore.RoleMonitor && m.Project == "" // the only place for that role
+	if inCluster == (m.Project != "") {
 		return m, cli.UsageError(cmd, "a role needs either --project NAME or --cluster")
 	}
-	err := m.Role.UnmarshalText([]byte(role))
 	return m, err
 }
 
@@ -86,7 +89,7 @@ func newUserAdd(e *cli.Env) *cobra.Command {
 		}),
 	}
 	where.define(cmd)
-	cmd.Flags().StringVar(&role, "role", "", "reader, operator or admin")
+	cmd.Flags().StringVar(&role, "role", "", "monitor, reader, operator or admin")
 	cmd.Flags().BoolVar(&noPassword, "no-password", false, "create a service account, which uses only tokens or certificates")
 	return cmd
 }

@@ -69,7 +69,9 @@ const (
 	LevelHosts      Level = 17 // a placement can ask for several copies at a site, and a promote records where the volume was
 	LevelAuthority  Level = 17 // the certificate authority can be replaced
 
-	MaxLevel = LevelFirstBytes // what this release knows
+	LevelMonitors Level = 18 // release 0.7: users can have the role monitor, and hosts create private disks
+
+	MaxLevel = LevelMonitors // what this release knows
 )
 
 // Bug is a mistake that a test plants to check that the checkers find it.

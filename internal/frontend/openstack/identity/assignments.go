@@ -47,7 +47,7 @@ func allAssignments(c *cloud.Call, effective bool) (list []assignment, err error
 	users, unread := c.Service.Users(c.Ctx)
 	for _, u := range users {
 		for _, m := range u.Roles {
-			if m.Project == "" && m.Role != scstore.RoleNone {
+			if m.Project == "" && m.Role != scstore.RoleMonitor { // which gives no right in these APIs
 				add(u.Name, m.Role, cloud.Named{})
 			}
 		}

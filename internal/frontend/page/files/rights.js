@@ -10,7 +10,7 @@ let projects = [];
 export async function loadRights() {
   const own = login() ? (await call('GET', 'users')).find((u) => u.name === login().user)?.roles ?? [] : [{ role: 'admin' }];
   projects = own.some((r) => r.project) ? await call('GET', 'projects') : [];
-  roles = login()?.read_only ? own.map((r) => ({ ...r, role: 'reader' })) : own;
+  roles = login()?.read_only ? own.filter((r) => ranks[r.role]).map((r) => ({ ...r, role: 'reader' })) : own;
 }
 
 // hasRole reports whether the account has at least a role in a project or, without one, in the whole cluster.

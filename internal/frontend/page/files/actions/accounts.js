@@ -8,7 +8,10 @@ import { hasRole } from '../rights.js';
 import { command, count, moment } from '../text.js';
 import { names, preview, secret } from './common.js';
 
-const roles = [['reader', 'reader: may look'], ['operator', 'operator: may change VMs and volumes'], ['admin', 'admin: may also manage access']];
+const roles = [
+  ['reader', 'reader: may look, and read disks'], ['operator', 'operator: may change VMs and volumes'], ['admin', 'admin: may also manage access'],
+  ['monitor', 'monitor: may read only the status and metrics of the whole cluster'],
+];
 const scopeFlags = ({ project }) => ({ project, cluster: !project });
 
 // The whole cluster comes last, so that nobody gets a role in it by default.
