@@ -23,6 +23,8 @@ type Disks interface {
 	// Export opens a position that the log keeps. The caller closes it. Errors: ErrNotFound.
 	Export(id scstore.VolumeID, at scstore.Position) (*Export, error)
 
+	// PermissionsOf returns who can reach the volume with a path in a mount.
+	PermissionsOf(id scstore.VolumeID, path string) volumes.Permissions
 	// CheckName returns why no new volume can have a name. Errors: ErrInvalid, ErrExists.
 	CheckName(name string) error
 	// Create creates volumes whose blocks are in a backup. named lists those that have got their names, also after an error.
@@ -85,6 +87,11 @@ func (d HostDisks) Export(id scstore.VolumeID, at scstore.Position) (*Export, er
 		},
 		Since: func(ctx context.Context, from scstore.Position) (archive.Source, error) { return x.Since(ctx, from) },
 	}, nil
+}
+
+// PermissionsOf is that of Disks.
+func (d HostDisks) PermissionsOf(id scstore.VolumeID, path string) volumes.Permissions {
+	return d.Volumes.Permitter.Of(id, path)
 }
 
 // CheckName is that of Disks.

@@ -212,7 +212,10 @@ func (r *restoration) createVolumes(ctx context.Context) (g meta.GroupID, named 
 	for i := range list {
 		d := &r.manifest.Disks[i]
 		ids[i] = r.ids[d.ID]
-		list[i] = volumes.Restored{ID: ids[i], Name: r.out.Volumes[i], SizeBytes: d.SizeBytes, LengthBytes: d.LengthBytes}
+		list[i] = volumes.Restored{
+			ID: ids[i], Name: r.out.Volumes[i], SizeBytes: d.SizeBytes, LengthBytes: d.LengthBytes,
+			FormerName: d.Name, Permissions: r.definition.Permissions[d.ID],
+		}
 		disks.Go(func() (err error) {
 			list[i].Restoration, err = r.outline(reading, d)
 			return err
@@ -377,6 +380,7 @@ func (rs *Restorer) Rehearse(ctx context.Context, req api.RestoreBackup, folder 
 	for _, d := range r.manifest.Disks {
 		r.out.Volumes = append(r.out.Volumes, folder+"/"+r.ids[d.ID].String())
 	}
+	r.definition.Permissions = nil // the disks of a drill are private
 	g, _, err := r.createVolumes(ctx)
 	r.adaptVM(folder + "/" + req.Name)
 	return Rehearsal{r.machine, r.definition.Networks, g, r.out.Backup.At}, err

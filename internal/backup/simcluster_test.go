@@ -415,6 +415,10 @@ func (s simDisks) Export(id scstore.VolumeID, at scstore.Position) (*Export, err
 	return x, nil
 }
 
+func (simDisks) PermissionsOf(scstore.VolumeID, string) volumes.Permissions {
+	return volumes.Permissions{}
+}
+
 func (s simDisks) CheckName(name string) error {
 	if _, d := s.process.cluster.named(name); d != nil {
 		return scstore.ErrExists

@@ -14,6 +14,7 @@ import (
 	"scstore/internal/backup/blueprint"
 	"scstore/internal/base/userinput"
 	"scstore/internal/control/family"
+	"scstore/internal/storage/volumes"
 )
 
 // subject is a VM, a volume or the settings, together with one target. The settings are a family without volumes.
@@ -138,6 +139,8 @@ type definition struct {
 	// Policies are the operations that set the history policies and limits of the volumes.
 	Policies []byte        `json:"policies,omitempty"`
 	Sites    []meta.SiteID `json:"sites,omitempty"` // of the first volume's own placement, or of the cluster
+	// Permissions has those of each volume. Releases up to 0.6 have left them out.
+	Permissions map[scstore.VolumeID]*volumes.Permissions `json:"permissions,omitempty"`
 
 	Settings *settings `json:"settings,omitempty"`
 }
@@ -178,6 +181,10 @@ func (st *state) describe(s *subject) (d description, err error) {
 			d.Definition.Policies = append(d.Definition.Policies, encodeFields(names, id, notRestored...)...)
 		}
 	})
+	d.Definition.Permissions = map[scstore.VolumeID]*volumes.Permissions{}
+	for i, id := range s.IDs {
+		d.Definition.Permissions[id] = new(st.Disks.PermissionsOf(id, s.Paths[i]))
+	}
 	if !s.IsVM() {
 		return d, nil
 	} else if !slices.Equal(family.VolumesOf(&vm.VM), s.IDs) {

@@ -79,6 +79,7 @@ func (h *Host) serveTasks() {
 	}
 	commands := guard.New(h, h.Accounts, locks{compute.NewRestrictions(h.cluster), h})
 	h.loop.Add(slices.Concat(h.protector.Tasks, h.past.Tasks(commands), h.backups.Tasks())...)
+	h.loop.Add(h.FormerModes.Task())
 	h.loop.Add(control.NewQueue(control.EndFormerAlerts(h.problems, h.cluster.Host(), h.audit.Events)))
 	h.registry.MustRegister(history.Collector(h.problems), h.backups.Collector(), h.loop.Collector())
 	if h.drills != nil {

@@ -49,11 +49,15 @@ func (h *Host) openStorage(ctx context.Context) (err error) {
 		MakeFolder: h.makeFolder, Problems: h.problems, Logger: h.log,
 	})
 	h.enforcer = limits.NewEnforcer(policy.Log{Log: log, MakeFolder: h.makeFolder}, h.names.FolderOfDraft, h.registry)
+	var migrated func() error
+	if h.folder.WasUpgraded() {
+		migrated = h.folder.Migrated
+	}
 	h.Volumes = volumes.New(volumes.Options{
 		Here: h.disk(), Site: log.Site(), Dir: h.o.Dir, NBDAddr: h.o.nbdAddr, NBDTLS: h.o.nbdTLS.Address,
 		Log: log, Tree: h.names, Replicas: h.replicas, Blocks: h.blocks, Hosts: h.Hosts, Placer: volumePlacer{h.placer},
 		Protection: h.protector, History: h.past, Throttles: h.enforcer, NameOf: h.NameOf, Logger: h.log,
-		Moved: h.tellOfMove, Diverged: h.tellOfFirstBytes,
+		Moved: h.tellOfMove, Diverged: h.tellOfFirstBytes, Migrated: migrated,
 	})
 	h.Resolver.Volumes = h.Names
 	h.past.Attach(h.Meter)

@@ -37,7 +37,8 @@ func TestCatalog_IsTheTreeOfTheCommands(t *testing.T) {
 		t.Fatalf("prod is %+v, %v", prod, err)
 	}
 	list, err := names.List(prod.ID, "", 10)
-	if err != nil || len(list) != 2 || list[0].Name != "image" || list[0].Inode.Mode != 0o444 || list[0].Inode.SizeBytes != scstore.BlockSize || list[1].Name != "web" {
+	if err != nil || len(list) != 2 || list[0].Name != "image" || list[0].Inode.Mode != 0o600 ||
+		list[0].Inode.SizeBytes != scstore.BlockSize || list[1].Name != "web" {
 		t.Errorf("prod holds %+v, %v", list, err)
 	}
 	told(t, feed, meta.Change{Folder: prod.ID, Name: "image"})

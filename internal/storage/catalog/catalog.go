@@ -37,6 +37,9 @@ import (
 // keepEvery is how often the leases of removed files that are open here are renewed.
 const keepEvery = meta.OrphanLeaseMs * time.Millisecond / 4
 
+// ownAttributes begins the names of the extended attributes that scstore keeps for itself. Xattrs does not list them.
+const ownAttributes = "scstore."
+
 // NameGroup is the log of the namespace (internal/cluster).
 type NameGroup interface {
 	View(scstore.GroupID, func(*meta.State)) error
@@ -221,7 +224,7 @@ func (c *Catalog) Xattr(id scstore.VolumeID, name string) (value string, err err
 // Xattrs returns the names of an inode's extended attributes.
 func (c *Catalog) Xattrs(id scstore.VolumeID) (names []string, err error) {
 	err = c.view(func(s *meta.State) { names = s.Xattrs(id) })
-	return slices.DeleteFunc(names, func(name string) bool { return name == declaredEmpty }), err
+	return slices.DeleteFunc(names, func(name string) bool { return strings.HasPrefix(name, ownAttributes) }), err
 }
 
 // propose decides an operation.

@@ -11,7 +11,7 @@ import (
 
 // A file without a volume may have its first bytes at the host that made it. That host declares it empty when it has none, and will
 // write none without a volume. The declaration is an extended attribute outside the names that a mount shows.
-const declaredEmpty = "scstore.empty"
+const declaredEmpty = ownAttributes + "empty"
 
 func isPublished(s *meta.State, inode scstore.Inode) bool {
 	_, declared := s.Xattr(inode.ID, declaredEmpty)

@@ -61,6 +61,8 @@ type Volumes interface {
 	Stored(id scstore.VolumeID, n int64) int64
 	// Elsewhere reports whether another host owns a file's volume.
 	Elsewhere(inode scstore.Inode) bool
+	// ModeOf returns the mode that counts for an inode. That of a disk from an earlier release may be narrower than the stored one.
+	ModeOf(inode scstore.Inode) uint16
 	// Displaced reports whether it is known that a file's volume has left this host since a fence, even if it has come back.
 	Displaced(inode scstore.Inode, since scstore.Fence) bool
 	// Claim makes this host the owner of a file's volume, and reports false if no other host

@@ -305,6 +305,8 @@ func (w *world) Elsewhere(scstore.Inode) bool {
 	return w.theirs
 }
 
+func (*world) ModeOf(inode scstore.Inode) uint16 { return inode.Mode }
+
 func (w *world) isDead() bool {
 	w.mu.Lock()
 	defer w.mu.Unlock()

@@ -43,7 +43,7 @@ type WithPast struct {
 	origins map[fusefs.ID]fusefs.ID // of those that it knows from an earlier process
 }
 
-// past is a folder of snapshots, or a snapshot. It never changes.
+// past is a folder of snapshots, or a snapshot. Only its permissions change, which are those of its folder or file.
 type past struct {
 	attr   fusefs.Attr
 	folder fusefs.ID     // whose files the folder shows
@@ -82,10 +82,14 @@ func (w *WithPast) keep(p past, of fusefs.ID, name string) fusefs.Attr {
 
 // Get returns an inode.
 func (w *WithPast) Get(ctx context.Context, id fusefs.ID) (fusefs.Attr, error) {
-	if p, ok := w.past(id); ok {
-		return p.attr, nil
+	p, ok := w.past(id)
+	if !ok {
+		return w.FS.Get(ctx, id)
 	}
-	return w.FS.Get(ctx, id)
+	if origin, _, err := w.inode(p.attr.Origin); err == nil { // a snapshot that is open outlasts its file
+		p.attr.Mode, p.attr.UID, p.attr.GID = types[origin.Type]|uint32(w.o.Volumes.ModeOf(origin)), origin.UID, origin.GID
+	}
+	return p.attr, nil
 }
 
 // Lookup returns the inode with a name.
@@ -106,7 +110,7 @@ func (w *WithPast) pastFolder(ctx context.Context, folder fusefs.ID, name string
 	if err != nil {
 		return a, err
 	}
-	a.Mode, a.Links = syscall.S_IFDIR|0o555, 2
+	a.Links = 2
 	return w.keep(past{attr: a, folder: folder, points: name == historyName}, folder, name), nil
 }
 
@@ -143,7 +147,7 @@ func (w *WithPast) snapshotOf(ctx context.Context, inode scstore.Inode, s Snapsh
 	if err != nil {
 		return a, errors.Join(err, f.Close())
 	}
-	a.Mode, a.Links, a.Size, a.Used = a.Mode&^0o222, 1, t.Length, t.Length
+	a.Links, a.Size, a.Used = 1, t.Length, t.Length
 	if !s.Point { // a listing would read the whole map for each of them
 		a.Used = storedIn(f.file)
 	}

@@ -77,7 +77,8 @@ func (fs *FS) Get(_ context.Context, id fusefs.ID) (fusefs.Attr, error) {
 		return fusefs.Attr{}, err
 	}
 	a := fusefs.Attr{
-		ID: n.ID, Mode: types[n.Type] | uint32(n.Mode), Links: n.Links, UID: n.UID, GID: n.GID, Rdev: n.Device, Size: n.SizeBytes, Target: n.Target,
+		ID: n.ID, Mode: types[n.Type] | uint32(fs.o.Volumes.ModeOf(n)), Links: n.Links, UID: n.UID, GID: n.GID,
+		Rdev: n.Device, Size: n.SizeBytes, Target: n.Target,
 		Atime: time.Unix(0, n.AtimeNs), Mtime: time.Unix(0, n.MtimeNs), Ctime: time.Unix(0, n.CtimeNs),
 	}
 	if n.Type == scstore.FileRegular {
@@ -93,7 +94,7 @@ func (fs *FS) Get(_ context.Context, id fusefs.ID) (fusefs.Attr, error) {
 // Mode is that of fusefs.ModeTree.
 func (fs *FS) Mode(_ context.Context, id fusefs.ID) (uint32, error) {
 	n, _, err := fs.inode(id)
-	return types[n.Type] | uint32(n.Mode), err
+	return types[n.Type] | uint32(fs.o.Volumes.ModeOf(n)), err
 }
 
 // stored returns how many bytes a file's content takes. c is nil if the file is not open.

@@ -75,6 +75,8 @@ type mark struct {
 	CreatedAt time.Time `json:"created_at"`
 	Opened    bool      `json:"opened"` // it has segments and a cluster: if they are missing, it is damaged, not new
 	Starts    uint64    `json:"starts"` // of its segments, including the last one; segments with fewer are too old
+	// Migrated says that the work after an upgrade is done. Releases up to 0.6 drop the field at each start.
+	Migrated bool `json:"migrated,omitempty"`
 }
 
 // Folder is a store's folder, locked.
@@ -262,6 +264,7 @@ func (f *Folder) recallMark(version string, damaged bool) (mark, error) {
 	switch {
 	case errors.Is(err, scstore.ErrNotFound) && !damaged:
 		rand.Read(id[:])
+		m.Migrated = true // a new store has nothing to migrate
 	case errors.Is(err, scstore.ErrNotFound), errors.Is(err, scstore.ErrCorrupt):
 		err := fmt.Errorf("%s of data directory %q is damaged or missing, and so are its segments: %w",
 			markName, f.path, scstore.ErrCorrupt)
@@ -309,6 +312,20 @@ const hintOlder = "restore the segments and index directories to their state whe
 func (f *Folder) Opened(starts uint64) error {
 	m := f.mark
 	m.Opened, m.Starts = true, starts
+	return f.changeMark(m)
+}
+
+// WasUpgraded reports whether an earlier release has used the store since the last call of Migrated.
+func (f *Folder) WasUpgraded() bool { return !f.mark.Migrated }
+
+// Migrated records that the work after an upgrade is done.
+func (f *Folder) Migrated() error {
+	m := f.mark
+	m.Migrated = true
+	return f.changeMark(m)
+}
+
+func (f *Folder) changeMark(m mark) error {
 	if m == f.mark {
 		return nil
 	}

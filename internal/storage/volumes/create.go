@@ -5,7 +5,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"fmt"
-	"os"
 	"sync"
 
 	"scstore"
@@ -16,19 +15,14 @@ import (
 	"scstore/internal/cluster/peers"
 )
 
-// The file modes of volumes and images in a mount.
-const (
-	volumeMode = 0o644
-	imageMode  = 0o444
-)
-
 // Creator creates records, and then their names (I1).
 type Creator struct {
 	*state
-	names   *Names
-	making  *making
-	sizes   *sizes
-	catalog *Catalog
+	names     *Names
+	making    *making
+	sizes     *sizes
+	catalog   *Catalog
+	permitter *Permitter
 }
 
 // CreateVolume creates a volume, empty or as a clone.
@@ -75,9 +69,9 @@ func (c *Creator) createAlone(ctx context.Context, req api.CreateVolume) (api.Vo
 	return v, err
 }
 
-// createVolume creates a volume whose record is in the group of its base, or in g unless that is 0. With placed, it has
-// the default of its folder before it has its name, and so before any client can flush it.
-func (c *Creator) createVolume(ctx context.Context, req api.CreateVolume, g meta.GroupID, placed bool) error {
+// createVolume creates a volume whose record is in the group of its base, or in g unless that is 0. One that is alone, and so no part
+// of a new VM, has the default of its folder before it has its name, and so before any client can flush it.
+func (c *Creator) createVolume(ctx context.Context, req api.CreateVolume, g meta.GroupID, alone bool) error {
 	ctx, err := c.names.Ready(ctx, req.From)
 	if err != nil {
 		return fmt.Errorf("create volume %q: %w", req.Name, err)
@@ -114,7 +108,7 @@ func (c *Creator) createVolume(ctx context.Context, req api.CreateVolume, g meta
 	if err := checkVolumeSize(op.SizeBytes); err != nil {
 		return fmt.Errorf("create volume %q: %w", req.Name, err)
 	}
-	if err := c.create(ctx, req.Name, base, op, placed); err != nil {
+	if err := c.create(ctx, req.Name, base, op, alone); err != nil {
 		return fmt.Errorf("create volume %q: %w", req.Name, err)
 	}
 	created, _ := c.Tree.Resolve(req.Name) // create chooses the id; it is zero if the name is gone again
@@ -144,7 +138,7 @@ func newID() (id scstore.VolumeID) {
 
 // create creates a volume that this host owns, and then its name. If the host crashes in
 // between, the record without a name is removed later.
-func (c *Creator) create(ctx context.Context, name string, base place, op meta.CreateVolume, placed bool) error {
+func (c *Creator) create(ctx context.Context, name string, base place, op meta.CreateVolume, alone bool) error {
 	g := base.group // records that refer to each other must be in one group
 	if g == 0 {
 		g = c.Log.PickGroup()
@@ -172,13 +166,17 @@ func (c *Creator) create(ctx context.Context, name string, base place, op meta.C
 		}
 	}
 	length, err := c.sizes.lengthOf(ctx, op)
-	if err == nil && placed {
+	if err == nil && alone {
 		err = c.Protection.Securer.PlaceNew(ctx, op.ID, g, name)
 	}
 	if err != nil {
 		return err
 	}
-	return c.link(ctx, name, scstore.Inode{ID: op.ID, Mode: volumeMode, SizeBytes: length, Group: g})
+	access := privateAccess()
+	if alone && !op.Base.IsZero() {
+		access = c.permitter.ofClone(base, name)
+	}
+	return c.link(ctx, name, access.file(op.ID, g, length))
 }
 
 // adopt creates the record of an image that was imported here, then its name.
@@ -189,7 +187,7 @@ func (c *Creator) adopt(ctx context.Context, name string, g meta.GroupID, op met
 	if err := c.Replicas.Adopt(ctx, op, g); err != nil {
 		return err
 	}
-	return c.link(ctx, name, scstore.Inode{ID: op.ID, Mode: imageMode, SizeBytes: op.SizeBytes, Group: g})
+	return c.link(ctx, name, privateAccess().file(op.ID, g, op.SizeBytes))
 }
 
 // link gives a new record its name, and creates the folders. If that fails, the record is
@@ -198,10 +196,9 @@ func (c *Creator) link(ctx context.Context, path string, file scstore.Inode) err
 	err := context.Cause(ctx) // the client is gone: undo
 	if err == nil {
 		// What starts now is completed, even if the client disconnects meanwhile.
-		file.Type, file.UID, file.GID = scstore.FileRegular, uint32(os.Geteuid()), uint32(os.Getegid())
 		var folder scstore.VolumeID
 		var name string
-		if folder, name, err = c.Tree.MakeFolders(retry.Anew(ctx), path, file); err == nil {
+		if folder, name, err = c.Tree.MakeFolders(retry.Anew(ctx), path, privateAccess().folder()); err == nil {
 			_, err = c.Tree.Make(retry.Anew(ctx), folder, name, file)
 		}
 		if err == nil || errors.Is(err, scstore.ErrIndeterminate) {

@@ -6,6 +6,7 @@
 //
 //	records, Names                 what a name means: a place
 //	uses, sizes                    the volumes that are open here
+//	Permitter, FormerModes         who may use a volume in a mount
 //	Owners, locator                other hosts: the owner of a volume, and its copies
 //	LocalUse, Users, FileUsers     who uses a volume: here, and at all hosts
 //	Catalog, Creator, Remover, Snapshots, Content, Placements, Mover   the API's calls

@@ -30,6 +30,7 @@ import (
 // FileVolumes creates and opens the volumes of files, for package files.
 type FileVolumes struct {
 	*state
+	formerModes *FormerModes
 	*removedFiles
 	records    *records
 	owners     *Owners
@@ -268,6 +269,9 @@ func (v *FileVolumes) Elsewhere(inode scstore.Inode) (yes bool) {
 	})
 	return yes
 }
+
+// ModeOf is that of files.Volumes.
+func (v *FileVolumes) ModeOf(inode scstore.Inode) uint16 { return v.formerModes.ModeOf(inode) }
 
 // Displaced is that of files.Volumes.
 func (v *FileVolumes) Displaced(inode scstore.Inode, since scstore.Fence) bool {

@@ -3,7 +3,6 @@ package volumes
 import (
 	"errors"
 	"fmt"
-	"os"
 	"path"
 
 	"scstore"
@@ -61,9 +60,6 @@ func folderID(names *meta.State, folder string) (scstore.VolumeID, error) {
 }
 
 func nameForgotten(r meta.Record, g meta.GroupID, atNs int64) meta.Make {
-	inode := scstore.Inode{
-		ID: r.ID, Type: scstore.FileRegular, Mode: volumeMode, UID: uint32(os.Geteuid()), GID: uint32(os.Getegid()),
-		SizeBytes: r.SizeBytes, Group: g,
-	}
+	inode := privateAccess().file(r.ID, g, r.SizeBytes)
 	return meta.Make{Folder: scstore.RootFolder, Name: fmt.Sprint("forgotten-", r.ID), Inode: inode, AtNs: atNs}
 }

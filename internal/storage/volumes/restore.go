@@ -20,6 +20,9 @@ type Restored struct {
 	Name        string
 	SizeBytes   int64
 	LengthBytes int64 // that the mount shows
+	// FormerName and Permissions are those of the volume in the backup. Without permissions it is private.
+	FormerName  string
+	Permissions *Permissions
 	replica.Restoration
 }
 
@@ -49,10 +52,22 @@ func (r Restorer) Create(ctx context.Context, list []Restored) (g meta.GroupID, 
 		}
 	}
 	for _, v := range list {
-		if err := c.link(ctx, v.Name, scstore.Inode{ID: v.ID, Mode: volumeMode, SizeBytes: v.LengthBytes, Group: g}); err != nil {
+		if err := r.link(ctx, v, g); err != nil {
 			return 0, named, fmt.Errorf("volume %q: %w", v.Name, err)
 		}
 		named = append(named, v.Name)
 	}
 	return g, named, nil
+}
+
+// link gives a volume its name. It drops the set-ID bits, because whoever can write a backup must not get a program of root that way.
+func (r Restorer) link(ctx context.Context, v Restored, g meta.GroupID) (err error) {
+	access := privateAccess()
+	if v.Permissions != nil {
+		if access, err = r.creator.permitter.bringBack(ctx, *v.Permissions, v.FormerName, v.Name); err != nil {
+			return err
+		}
+	}
+	access.Mode &= permissionBits
+	return r.creator.link(ctx, v.Name, access.file(v.ID, g, v.LengthBytes))
 }

@@ -7,7 +7,6 @@ import (
 	"fmt"
 	"maps"
 	"slices"
-	"strings"
 
 	"scstore"
 	"scstore/consensus/meta"
@@ -23,65 +22,21 @@ import (
 // Trash keeps removed volumes, and brings them back. consensus/meta/volumes/trash.go has the order of the steps.
 type Trash struct {
 	*state
-	names *Names
-	sizes *sizes
+	names     *Names
+	sizes     *sizes
+	permitter *Permitter
 }
 
 // removedFile is meta.Removal.Details: what a volume loses with its name. It is stored as JSON, so the names of its
 // fields there must not change.
 type removedFile struct {
 	history.Label
-	Mode      uint16                     `json:"mode"`
-	UID       uint32                     `json:"uid"`
-	GID       uint32                     `json:"gid"`
-	SizeBytes int64                      `json:"size_bytes"`
-	Settings  map[meta.SettingTag]string `json:"settings,omitempty"`
-	// Folders has those of its path, the outermost first. They may be removed after it, as by rm -r.
-	Folders []removedFolder `json:"folders,omitempty"`
-}
-
-// removedFolder says who could use a folder. It is stored as JSON, so the names of its fields there must not change.
-type removedFolder struct {
-	Mode uint16 `json:"mode"`
-	UID  uint32 `json:"uid,omitempty"`
-	GID  uint32 `json:"gid,omitempty"`
-}
-
-// foldersOf returns the folders of a path.
-func foldersOf(s *meta.State, path string) (list []removedFolder) {
-	names, parent := strings.Split(path, "/"), scstore.RootFolder
-	for _, name := range names[:len(names)-1] {
-		folder, err := s.Child(parent, name)
-		if err != nil {
-			break
-		}
-		list, parent = append(list, removedFolder{folder.Mode, folder.UID, folder.GID}), folder.ID
-	}
-	return list
-}
-
-// remakeFolders creates the missing folders that a name shares with the former one of a file, as they were. Otherwise the
-// owner of the first file that comes back would get them, and everybody could read them.
-func (t *Trash) remakeFolders(ctx context.Context, file removedFile, name string) error {
-	former, names, parent := strings.Split(file.Name, "/"), strings.Split(name, "/"), scstore.RootFolder
-	for i, was := range file.Folders {
-		if i >= min(len(former), len(names))-1 || names[i] != former[i] {
-			break
-		}
-		folder, err := t.Tree.Lookup(parent, names[i])
-		if errors.Is(err, scstore.ErrNotFound) {
-			made := scstore.Inode{Type: scstore.FileFolder, Mode: was.Mode, UID: was.UID, GID: was.GID}
-			folder, err = t.Tree.Make(ctx, parent, names[i], made)
-		}
-		if errors.Is(err, scstore.ErrExists) { // it was made meanwhile
-			folder, err = t.Tree.Lookup(parent, names[i])
-		}
-		if err != nil {
-			return err
-		}
-		parent = folder.ID
-	}
-	return nil
+	// Permissions include its folders, because they may be removed after it, as by rm -r.
+	Permissions
+	// ModeIsCurrent is false if an earlier release has removed the volume. See FormerModes.
+	ModeIsCurrent bool                       `json:"mode_is_current,omitempty"`
+	SizeBytes     int64                      `json:"size_bytes"`
+	Settings      map[meta.SettingTag]string `json:"settings,omitempty"`
 }
 
 // Plan returns how a volume or a VM stays in the trash if it is removed now; nil if it goes for good. Errors: ErrDenied
@@ -100,11 +55,11 @@ func (t *Trash) Plan(ctx context.Context, name string, g meta.GroupID, p rules.P
 func (t *Trash) mark(ctx context.Context, p place, l *history.Label) (atMs int64, err error) {
 	op := meta.PutInTrash{ID: p.key().id, AtMs: wallclock.Now().UnixMilli()}
 	if l != nil {
-		file := removedFile{Label: *l, Settings: map[meta.SettingTag]string{}}
+		file := removedFile{Label: *l, Permissions: t.permitter.Of(p.ID, p.Name), ModeIsCurrent: true}
+		file.Settings = map[meta.SettingTag]string{}
 		if err := t.Tree.View(func(s *meta.State) {
 			inode, _ := s.Inode(p.ID)
-			file.Mode, file.UID, file.GID, file.SizeBytes = inode.Mode, inode.UID, inode.GID, inode.SizeBytes
-			file.Folders = foldersOf(s, p.Name)
+			file.SizeBytes = inode.SizeBytes
 			for _, f := range s.Settings().Fields(p.ID) {
 				file.Settings[f.Tag] = f.Value
 			}
@@ -183,19 +138,21 @@ func (t *Trash) Restore(ctx context.Context, v history.RemovedVolume, name strin
 	} else if json.Unmarshal([]byte(removal.Details), &file) != nil || removal.AtMs != v.AtMs {
 		return fmt.Errorf("volume %q has left the trash meanwhile: %w", v.Name, scstore.ErrNotFound)
 	}
-	inode := scstore.Inode{ID: v.ID, Type: scstore.FileRegular, Mode: file.Mode, UID: file.UID, GID: file.GID, SizeBytes: file.SizeBytes, Group: v.Group}
-	if err := t.remakeFolders(ctx, file, name); err != nil {
+	if !file.ModeIsCurrent {
+		file.Mode = t.permitter.formerModes.migratedMode(file.file(v.ID, v.Group, file.SizeBytes))
+	}
+	access, err := t.permitter.bringBack(ctx, file.Permissions, file.Name, name)
+	if err != nil {
 		return err
 	}
+	inode := access.file(v.ID, v.Group, file.SizeBytes)
 	folder, last, err := t.Tree.MakeFolders(ctx, name, inode)
 	if err != nil {
 		return err
 	}
 	ctx = retry.Anew(ctx) // what starts now is completed, whether the client waits or not
 	if known, missing := t.Tree.Resolve(name); missing != nil || known.ID != v.ID {
-		if err = t.Tree.Link(ctx, v.ID, folder, last); errors.Is(err, scstore.ErrNotFound) { // an inode outlasts its name only for a while
-			_, err = t.Tree.Make(ctx, folder, last, inode)
-		}
+		err = t.relink(ctx, inode, folder, last)
 	}
 	settings := map[meta.SettingTag]string{}
 	maps.Copy(settings, file.Settings)
@@ -214,6 +171,21 @@ func (t *Trash) Restore(ctx context.Context, v history.RemovedVolume, name strin
 	}
 	if err == nil && file.InMount { // a program may have been writing it
 		t.sizes.wentBackSoon(ctx, t.names, name)
+	}
+	return err
+}
+
+// relink gives a name to the inode of a removed volume, which outlasts its last name only for a while.
+func (t *Trash) relink(ctx context.Context, inode scstore.Inode, folder scstore.VolumeID, name string) error {
+	left, err := t.Tree.Inode(inode.ID)
+	if err == nil && left.Mode != inode.Mode {
+		_, err = t.Tree.SetAttr(ctx, meta.SetAttr{ID: inode.ID, Set: meta.AttrMode, Mode: inode.Mode})
+	}
+	if err == nil {
+		err = t.Tree.Link(ctx, inode.ID, folder, name)
+	}
+	if errors.Is(err, scstore.ErrNotFound) {
+		_, err = t.Tree.Make(ctx, folder, name, inode)
 	}
 	return err
 }

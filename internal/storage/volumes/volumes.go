@@ -80,7 +80,9 @@ type Options struct {
 	NameOf     func(ctx context.Context, kind api.Record, id string) string // as in api.Names
 	Moved      func(ctx context.Context, name, from, to string)             // is told when an announced move has happened
 	Diverged   func(ctx context.Context, file, branch string)               // is told when the first bytes of a file have become a branch
-	Logger     *slog.Logger
+	// Migrated records that the work after an upgrade is done. It is nil unless an earlier release has run this host last.
+	Migrated func() error
+	Logger   *slog.Logger
 }
 
 // Calls has the API's calls about volumes.
@@ -111,6 +113,8 @@ type Volumes struct {
 	Meter       *Meter
 	Trash       *Trash
 	Restorer    Restorer
+	Permitter   *Permitter
+	FormerModes *FormerModes
 	Watcher     *Watcher
 	Guests      *guests.Registry
 	VolumeUsers *Users
@@ -142,8 +146,10 @@ func New(o Options) *Volumes {
 	counter := &counter{st, make(chan struct{}, maxCounts)}
 	v.Meter = &Meter{st, v.records, v.Names, counter}
 	v.Catalog = &Catalog{st, v.records, v.Names, v.Owners, locator, sizes, v.uses, counter, v.VolumeUsers}
-	v.Creator = &Creator{st, v.Names, making, sizes, v.Catalog}
-	v.Trash, v.Restorer = &Trash{st, v.Names, sizes}, Restorer{v.Creator}
+	v.FormerModes = newFormerModes(st)
+	v.Permitter = &Permitter{st, v.FormerModes}
+	v.Creator = &Creator{st, v.Names, making, sizes, v.Catalog, v.Permitter}
+	v.Trash, v.Restorer = &Trash{st, v.Names, sizes, v.Permitter}, Restorer{v.Creator}
 	v.Remover = &Remover{st, v.records, v.Names, v.Owners, v.uses, v.VolumeUsers, v.Catalog, v.Trash}
 	v.Content = &Content{st, v.Names, v.uses, v.Catalog, v.Creator}
 	v.Placements = &Placements{st, v.Names, locator}
@@ -159,6 +165,7 @@ func New(o Options) *Volumes {
 	v.Cleaner = &Cleaner{st, v.records, making, v.Groups, v.Census}
 	v.FileVolumes = &FileVolumes{state: st, records: v.records, owners: v.Owners, making: making, locator: locator, uses: v.uses, placements: v.Placements}
 	v.FileVolumes.removedFiles = newRemovedFiles(st, v.records, v.Trash)
+	v.FileVolumes.formerModes = v.FormerModes
 	v.FileVolumes.confirmations.log = o.Log
 	v.Mover = &Mover{st, v.Names, v.Owners, locator, sizes, v.uses, v.VolumeUsers, v.FileVolumes}
 	v.Announcer = &Announcer{st, v.records, v.Names, v.Owners, v.Mover, v.Watcher}

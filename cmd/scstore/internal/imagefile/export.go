@@ -42,7 +42,7 @@ keeps writing.`
 
 %s
 
-The file gets its final name only when it is complete and synced to disk.`, kind, note),
+The file has mode 0600, and gets its final name only when it is complete and synced to disk.`, kind, note),
 		Args: cli.ExactArgs("NAME", "FILE"),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if since != "" {
@@ -144,9 +144,6 @@ func fileError(err error) error {
 
 // publishFile gives a complete file its name, durably.
 func publishFile(tmp *partialFile, file string, force bool) error {
-	if err := tmp.Chmod(0o666 &^ umask()); err != nil {
-		return fmt.Errorf("export to %q: %w", file, err)
-	}
 	if err := tmp.link(); err != nil {
 		return fmt.Errorf("export to %q: %w", file, err)
 	}

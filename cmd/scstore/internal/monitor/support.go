@@ -1,10 +1,10 @@
 package monitor
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"os"
 
 	"github.com/spf13/cobra"
 
@@ -54,16 +54,12 @@ debug lines are kept only in memory. For earlier lines, add journalctl -u scstor
 	return cmd
 }
 
-// saveBundle writes the file, or leaves none.
+// saveBundle writes a file that only its owner can read. After an error, a file that had its name is unchanged.
 func saveBundle(ctx context.Context, c *api.Client, file string) (missing []string, err error) {
-	f, err := os.OpenFile(file, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600) //nolint:gosec // the user names it
-	if err != nil {
+	var content bytes.Buffer
+	missing, err = api.WriteBundle(ctx, c, &content)
+	if err = errors.Join(err, context.Cause(ctx)); err != nil {
 		return nil, err
 	}
-	missing, err = api.WriteBundle(ctx, c, f)
-	err = errors.Join(err, f.Close(), context.Cause(ctx))
-	if err != nil {
-		return nil, errors.Join(err, os.Remove(file))
-	}
-	return missing, nil
+	return missing, cli.ReplaceFile(file, content.Bytes())
 }
