@@ -192,6 +192,10 @@ func TestLibvirt_MistakesDamageNoVolume(t *testing.T) {
 		t.Fatal("a second domain has got the disk")
 	}
 	at(t, l.s, "a", "volume", "create", "spare", "--size", "1M")
+	notOffered := l.file("disk.xml", strings.Replace(l.disk("system", "vda"), "'system'", "'spare'", 1))
+	if _, err := l.virsh("a", "attach-device", "second", notOffered, "--live"); !strings.Contains(fmt.Sprint(err), "scstore nbd url") {
+		t.Errorf("a disk that nobody has offered to libvirt: %v, want a refusal with its remedy", err)
+	}
 	l.must(l.virsh("a", "attach-device", "second", l.file("disk.xml", l.disk("spare", "vda")), "--live"))
 
 	l.must(l.virsh("a", "managedsave", "web"))

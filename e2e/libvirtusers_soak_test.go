@@ -190,7 +190,8 @@ func TestLibvirt_StartsOnceAndMigratesOnlyOntoItsOwnDisks(t *testing.T) {
 	// A local file is copied, and a volume that the guest only reads stays where it is.
 	at(t, l.s, site, "volume", "create", "fixed", "--size", "1M")
 	l.fileDisks(mib, mib)
-	l.must(l.virsh(site, "attach-device", "web", l.file("disk.xml", strings.Replace(l.disk("fixed", "vdc"), "</disk>", "<readonly/></disk>", 1))))
+	fixed := at(t, l.s, site, "nbd", "url", "fixed", "--libvirt", "--target", "vdc")
+	l.must(l.virsh(site, "attach-device", "web", l.file("disk.xml", strings.Replace(fixed, "</disk>", "<readonly/></disk>", 1))))
 	l.must(l.migrate(site))
 	l.works(opposite(site), "system", "data")
 	l.must(l.migrate(opposite(site)))

@@ -48,14 +48,18 @@ func TestDomain_EventHasOnlyWhatBelongsToTheHost(t *testing.T) {
 	dir, link := t.TempDir(), filepath.Join(t.TempDir(), "link")
 	must(0, os.Symlink(dir, link))
 	sockets := []string{dir + "/nbd.sock"}
-	others := must(DiskXML("/elsewhere/nbd.sock", "foreign", "vda", false)) + must(DiskXML(sockets[0], "image", "sda", true)) +
+	others := must(DiskXML("/elsewhere/nbd.sock", "foreign", "vda", false)) +
 		`<disk type='file'><source file='/x'/></disk><interface type='ethernet'><target dev='tap0'/></interface>`
 	if e, concerns := must(ParseDomain(domainWith(others))).Event(OpPrepare, sockets); concerns {
-		t.Errorf("a domain that writes nothing of this host: %+v", e)
+		t.Errorf("a domain that has nothing of this host: %+v", e)
+	}
+	others += must(DiskXML(sockets[0], "image", "sda", true))
+	if e, concerns := must(ParseDomain(domainWith(others))).Event(OpPrepare, sockets); !concerns {
+		t.Errorf("a domain that only reads would not be offered its disk: %+v", e)
 	}
 	got, _ := must(ParseDomain(domainWith(others, must(DiskXML(link+"/nbd.sock", name, "vdb", false)),
 		CardXML(api.Network{MTU: 1400}, api.Port{Device: "/store/scs1fp14.sock"})))).Event(OpPrepare, sockets)
-	want := api.LibvirtEvent{Operation: OpPrepare, Domain: "web", Volumes: []string{name}, Cards: []string{"scs1fp14g"}}
+	want := api.LibvirtEvent{Operation: OpPrepare, Domain: "web", Volumes: []string{name}, Reads: []string{"image"}, Cards: []string{"scs1fp14g"}}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}

@@ -30,6 +30,7 @@ var withoutAction = map[string]string{
 	"POST /v1/images/{name}/rename/preview":     "it changes nothing, and the page shows the warnings of the rename",
 
 	"PUT /v1/libvirt":                         onTheHost,
+	"POST /v1/libvirt/offers":                 onTheHost,
 	"POST /v1/libvirt/hook":                   onTheHost,
 	"PUT /v1/mounts/{dir}":                    onTheHost,
 	"DELETE /v1/mounts/{dir}":                 onTheHost,
