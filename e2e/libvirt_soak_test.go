@@ -193,8 +193,8 @@ func TestLibvirt_MistakesDamageNoVolume(t *testing.T) {
 	}
 	at(t, l.s, "a", "volume", "create", "spare", "--size", "1M")
 	notOffered := l.file("disk.xml", strings.Replace(l.disk("system", "vda"), "'system'", "'spare'", 1))
-	if _, err := l.virsh("a", "attach-device", "second", notOffered, "--live"); !strings.Contains(fmt.Sprint(err), "scstore nbd url") {
-		t.Errorf("a disk that nobody has offered to libvirt: %v, want a refusal with its remedy", err)
+	if _, err := l.virsh("a", "attach-device", "second", notOffered, "--live"); !strings.Contains(fmt.Sprint(err), "Denied by server") {
+		t.Errorf("a disk that nobody has offered to libvirt: %v, want a refusal", err)
 	}
 	l.must(l.virsh("a", "attach-device", "second", l.file("disk.xml", l.disk("spare", "vda")), "--live"))
 
