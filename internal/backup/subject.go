@@ -157,6 +157,14 @@ func (d *description) fingerprint() string {
 	return hex.EncodeToString(sum[:16])
 }
 
+// matches reports whether a backup with a fingerprint has this description. One that an earlier release has made has no
+// permissions. That is no change, since its volumes are restored as private ones, and a new backup could make an old one expire.
+func (d *description) matches(fingerprint string) bool {
+	earlier := *d
+	earlier.Definition.Permissions = nil
+	return d.fingerprint() == fingerprint || earlier.fingerprint() == fingerprint
+}
+
 // describe reads the description of a subject. Errors: ErrBusy if its disks are no longer those of s.
 func (st *state) describe(s *subject) (d description, err error) {
 	name := userinput.NameAsText(s.Name)
@@ -247,5 +255,5 @@ func (st *state) changed(s *subject, r *record) bool {
 		return true
 	}
 	d, err := st.describe(s)
-	return err != nil || d.fingerprint() != r.Fingerprint
+	return err != nil || !d.matches(r.Fingerprint)
 }
