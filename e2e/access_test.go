@@ -270,7 +270,8 @@ func runAs(t *testing.T, uid int, argv ...string) string {
 	return out
 }
 
-// Root gets the content by each way, which shows that the way leads there. A user without rights gets it by none.
+// Root gets the content by each way, which shows that the way leads there. A user without rights gets it by none, even
+// if QEMU runs as that user.
 func TestAccess_ALocalUserGetsNoContent(t *testing.T) {
 	t.Parallel()
 	v := newVault(t)
@@ -282,6 +283,9 @@ func TestAccess_ALocalUserGetsNoContent(t *testing.T) {
 		"export of an image": {"cat", v.path("image.raw")},
 		"snapshot":           {"cat", v.mount + "/prod/.snapshots/disk@one"},
 	}
+	tool(t, "curl", "-sf", "--unix-socket", v.path("data/api.sock"), "-X", "PUT", "http://host/v1/libvirt",
+		"--json", fmt.Sprintf(`{"socket": %q, "uid": %d}`, v.path("libvirt.sock"), nobody))
+	ways["socket for libvirt"] = []string{"nbdcopy", "nbd+unix:///prod/disk?socket=" + v.path("libvirt.sock"), "-"}
 	files := strings.Fields(tool(t, "find", v.mount, "-type", "f"))
 	if len(files) != 5 {
 		t.Fatalf("the mount has %q, want the image, two volumes, and the disk and the seed of the VM", files)
@@ -299,6 +303,11 @@ func TestAccess_ALocalUserGetsNoContent(t *testing.T) {
 	}
 	if out := runAs(t, nobody, "grep", "-rla", secret, v.home); out != "" {
 		t.Errorf("a user without rights finds the content in %s", out)
+	}
+
+	run(t, v.Server, "nbd", "url", "prod/disk", "--libvirt")
+	if !strings.Contains(runAs(t, nobody, ways["socket for libvirt"]...), secret) {
+		t.Error("QEMU's user does not get a disk that was offered to it")
 	}
 
 	check(t, os.WriteFile(v.path("support.zip"), nil, 0o644))

@@ -56,17 +56,25 @@ func peerOf(conn net.Conn) string {
 }
 
 // processOf returns the id of the process at the other end of a unix socket, else 0.
-func processOf(conn net.Conn) (pid int) {
+func processOf(conn net.Conn) int {
+	if other := credentialsOf(conn); other != nil {
+		return int(other.Pid)
+	}
+	return 0
+}
+
+// credentialsOf returns those of the process at the other end of a unix socket, else nil.
+func credentialsOf(conn net.Conn) (other *syscall.Ucred) {
 	local, ok := conn.(*localConn)
 	if !ok {
-		return 0
+		return nil
 	}
 	_ = local.Control(func(fd uintptr) { // fails only if the connection is closed
-		if other, err := syscall.GetsockoptUcred(int(fd), syscall.SOL_SOCKET, syscall.SO_PEERCRED); err == nil {
-			pid = int(other.Pid)
+		if found, err := syscall.GetsockoptUcred(int(fd), syscall.SOL_SOCKET, syscall.SO_PEERCRED); err == nil {
+			other = found
 		}
 	})
-	return pid
+	return other
 }
 
 // clientKey marks the context of Exports.
@@ -91,6 +99,17 @@ func ClientOf(ctx context.Context) (address string, pid int) {
 		return "", 0
 	}
 	return sock.RemoteAddr().String(), processOf(sock.Conn)
+}
+
+// UserOf returns the user id of the client that lists or opens exports, and false unless it has come through a unix socket.
+// ctx is as for ClientOf.
+func UserOf(ctx context.Context) (uid int, known bool) {
+	if sock, ok := ctx.Value(clientKey{}).(*socket); ok {
+		if other := credentialsOf(sock.Conn); other != nil {
+			return int(other.Uid), true
+		}
+	}
+	return 0, false
 }
 
 // left records that a client has closed a connection to a read-only export. used says that there was a

@@ -51,6 +51,10 @@ func (h *Host) openLibvirt() []func(context.Context) {
 		Cards:  network.GuestCards{Networks: h.networks},
 		Offers: h.libvirtOffers,
 	}, h.libvirtOffers}
+	h.libvirtOffers.User = func() int {
+		settings, _ := socket.Settings() // they are known also if the socket is not open
+		return settings.UID
+	}
 	socket.Open()
 	inspector := &libvirt.Inspector{Socket: socket, NBD: h.o.nbdAddr.Address, Bypasses: h.Bypasses, Logger: h.log}
 	return []func(context.Context){inspector.Serve, libvirt.Resumer{Guests: h.Guests, Full: h.replicas.Full, Logger: h.log}.Serve}

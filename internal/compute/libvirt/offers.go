@@ -29,6 +29,8 @@ const (
 // that has a disk can open it again as long as it runs, which it must after a restart of scstore.
 type Offers struct {
 	Guests *guests.Registry
+	// User returns the id of QEMU's user.
+	User func() int
 	// NameOf returns the name of an export, which a domain may call by its id. The API gives offers by name.
 	NameOf func(export string) (name string, known bool)
 
@@ -94,6 +96,16 @@ func (o *Offers) admits(pid int, export string) bool {
 	return o.isOffered(cmp.Or(name, export)) || len(o.Guests.Find(hasIt)) > 0
 }
 
+// limits reports whether the client of ctx gets only what is offered. Root can open the host's own socket anyway, so it is limited
+// only if QEMU runs as root.
+func (o *Offers) limits(ctx context.Context) bool {
+	if !guests.IsManaged(ctx) {
+		return false
+	}
+	uid, known := nbd.UserOf(ctx)
+	return !known || uid != 0 || o.User() == 0
+}
+
 // Guard returns the exports for an NBD server that also serves the socket for libvirt. It changes nothing for other sockets.
 func (o *Offers) Guard(all nbd.Exports) nbd.Exports { return offeredExports{all, o} }
 
@@ -103,14 +115,14 @@ type offeredExports struct {
 }
 
 func (e offeredExports) List(ctx context.Context) ([]nbd.ExportInfo, error) {
-	if guests.IsManaged(ctx) {
+	if e.offers.limits(ctx) {
 		return nil, nil
 	}
 	return e.all.List(ctx)
 }
 
 func (e offeredExports) Open(ctx context.Context, name string) (nbd.Export, error) {
-	if _, pid := nbd.ClientOf(ctx); guests.IsManaged(ctx) && !e.offers.admits(pid, name) {
+	if _, pid := nbd.ClientOf(ctx); e.offers.limits(ctx) && !e.offers.admits(pid, name) {
 		const remedy = "to add it to a running domain, first run scstore nbd url NAME --libvirt on this host" // NBD carries no hint
 		return nbd.Export{}, fmt.Errorf("export %q is not a disk of this domain (%s): %w", name, remedy, scstore.ErrDenied)
 	}
