@@ -59,7 +59,9 @@ func TestDomain_EventHasOnlyWhatBelongsToTheHost(t *testing.T) {
 	}
 	got, _ := must(ParseDomain(domainWith(others, must(DiskXML(link+"/nbd.sock", name, "vdb", false)),
 		CardXML(api.Network{MTU: 1400}, api.Port{Device: "/store/scs1fp14.sock"})))).Event(OpPrepare, sockets)
-	want := api.LibvirtEvent{Operation: OpPrepare, Domain: "web", Volumes: []string{name}, Reads: []string{"image"}, Cards: []string{"scs1fp14g"}}
+	want := api.LibvirtEvent{
+		Operation: OpPrepare, Domain: "web", Volumes: []string{name}, Reads: []string{"image"}, Cards: []string{"scs1fp14g"},
+	}
 	if !reflect.DeepEqual(got, want) {
 		t.Errorf("got %+v, want %+v", got, want)
 	}
